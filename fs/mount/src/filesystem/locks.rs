@@ -197,12 +197,12 @@ impl Locks {
         self.store.settle_names().await;
     }
 
-    /// Fails every file with uncommitted changes, because a program may have made them under a lost lock.
-    async fn discard_changes(&self, error: &FsError) {
+    /// Saves and fails every file with uncommitted changes, because a program may have made them under a lost lock.
+    async fn give_up_changes(&self, error: &FsError) {
         for session in self.sessions.live() {
-            let state = session.lock().await;
-            if !state.is_clean() && !state.is_unlinked() {
-                session.fail(error);
+            let mut state = session.lock().await;
+            if state.check().is_ok() && !state.is_clean() && !state.is_unlinked() && !session.has_ended() {
+                Box::pin(state.save_and_fail(error.clone())).await;
             }
         }
         self.store.settle_names().await;
@@ -251,7 +251,7 @@ impl FileTurn {
                 if let Some(grant) = &self.grant {
                     grant.log_lost_at_unlock();
                 }
-                self.locks.discard_changes(error).await;
+                self.locks.give_up_changes(error).await;
             }
             self.lease = None;
         }

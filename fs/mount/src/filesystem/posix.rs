@@ -22,7 +22,7 @@ pub(crate) use caller::{calling_command, calling_thread, check_caller, release_c
 pub use caller_table::origin_of_this_process;
 pub(crate) use caller_table::{CallerTable, ChangingThread, Opener};
 pub use error::FsError;
-pub(crate) use error::{file_is_waiting, map_key_error, stale_if_key_changed};
+pub(crate) use error::{file_is_waiting, map_key_error, stale_if_key_changed, writes_lost};
 pub(crate) use inode_number::Inode;
 pub(crate) use killed_writer::{is_being_killed, terminating_signal};
 pub(crate) use open_mode::NO_CALLER;

@@ -12,4 +12,4 @@ pub(crate) use blob_store::{OpenWrites, Watch};
 pub use client_store::ClientStore;
 pub(crate) use deferred_names::Store;
 pub(crate) use lock_service::{Lease, LockService, LockTarget};
-pub(crate) use values::{Capacity, DirectoryAttributes, Enclosure, Placement, REPLACE_RIGHTS};
+pub(crate) use values::{Capacity, DirectoryAttributes, Enclosure, Placement, REPLACE_RIGHTS, SegmentLayout};

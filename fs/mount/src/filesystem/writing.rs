@@ -7,6 +7,7 @@ mod row_budget;
 mod session;
 mod session_table;
 mod spool;
+mod unsynced_losses;
 
 pub(crate) use contents::{CommitTarget, Contents};
 pub(crate) use payload::{Payload, PayloadBuffer};

@@ -320,8 +320,8 @@ async fn failures_reach_the_program() {
     let full = || ClientError::NoSpace { why: "node-1 is full".to_owned() };
     mounted.store.fail_next(Call::Begin, full());
     mounted.fails("echo a > a", "No space left on device").await;
-    mounted.store.fail_next(Call::Commit, full());
-    mounted.fails("cp /etc/passwd b", "No space left on device").await;
+    mounted.store.fail_next(Call::Commit, ClientError::Refused { what: "commit", why: "a fault".to_owned() });
+    mounted.fails("cp /etc/passwd b", "Input/output error").await;
     assert_eq!(mounted.committed_data("b"), None);
     let nodes = ClientError::TooFewNodes { needed: "5".into(), serving: "4".into(), missing: "node-1".into() };
     mounted.store.fail_next(Call::Begin, nodes);

@@ -20,7 +20,7 @@ impl Grant {
     pub(super) fn log_lost_at_unlock(&self) {
         let Self { key, pid, .. } = self;
         let process = process_name(*pid);
-        tracing::error!(%key, pid, process, "a lock was lost with the client session; discarding all uncommitted changes");
+        tracing::error!(%key, pid, process, "a lock was lost with the client session; uncommitted changes are only saved");
     }
 }
 

@@ -1,8 +1,8 @@
 //! The table of open file and directory handles.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -43,24 +43,6 @@ pub(crate) struct Writer {
     pub(crate) inode: Inode,
     pub(crate) usage: WriterRecord,
     pub(crate) role: HandleRole,
-    /// The lack of space that ended this handle's changes but left the session intact.
-    pub(crate) refusal: OnceLock<FsError>,
-}
-
-impl Writer {
-    /// Fails if a change through this handle was refused. A later change would leave a gap in the program's output.
-    pub(crate) fn check_refusal(&self) -> Result<(), FsError> {
-        self.refusal.get().cloned().map_or(Ok(()), Err)
-    }
-
-    /// Makes `error` permanent: for this handle if the session has appends that outlive it, and otherwise for the session.
-    pub(crate) fn fail(&self, error: &FsError) {
-        if error.is_no_space() && self.session.has_appends_to_keep() {
-            self.refusal.get_or_init(|| error.clone());
-        } else if self.refusal.get() != Some(error) {
-            self.session.fail(error);
-        }
-    }
 }
 
 /// The open handles, indexed by handle number.
@@ -80,6 +62,11 @@ impl HandleTable {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.handles.write().insert(number, Arc::new(handle));
         number
+    }
+
+    /// Returns a number that is above those of all open handles.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.next.load(Ordering::Relaxed)
     }
 
     pub(crate) fn get(&self, number: u64) -> Result<Arc<Handle>, FsError> {

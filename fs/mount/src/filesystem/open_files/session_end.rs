@@ -1,6 +1,7 @@
 //! Ends write sessions, and records the files whose last commit failed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_proto::records::Key;
 
@@ -13,6 +14,8 @@ use crate::filesystem::writing::{SessionGuard, SessionTable, WriteSession};
 
 /// The maximum number of entries in [`OpenFiles::lost_files`]. Older entries are dropped.
 const LOST_FILE_LIMIT: usize = 1000;
+/// The pause between the attempts to commit a closed file that lacks space.
+const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A file whose last writes or attribute change failed when the error could no longer be returned to the
 /// caller.
@@ -25,6 +28,17 @@ pub struct LostFile {
 }
 
 impl OpenFiles {
+    /// Repeats the commits of closed files that have lacked space. Runs until dropped.
+    pub(crate) async fn repeat_postponed_commits(&self) {
+        loop {
+            for session in self.sessions.take_postponed(SPACE_RETRY_INTERVAL).await {
+                if !session.has_ended() {
+                    self.finish(&session).await;
+                }
+            }
+        }
+    }
+
     /// Commits and ends a session if it has no writers left.
     pub(crate) async fn finish(&self, session: &Arc<WriteSession>) {
         if !session.has_writers() {
@@ -40,19 +54,20 @@ impl OpenFiles {
             return;
         }
         // A session that was never opened must not be committed, because that could truncate the file.
-        if state.check().is_ok()
-            && session.was_opened()
-            && let Err(error) = state.commit(0).await
-        {
-            self.record_lost_file(session.key(), error);
+        if state.check().is_ok() && session.was_opened() {
+            match state.commit_at_end(session).await {
+                Ok(true) => {}
+                Ok(false) => self.sessions.postpone(session),
+                Err(error) => self.record_lost_file(session.key(), error),
+            }
         }
         // Stale pages are dropped when a reader next requests the attributes.
         self.publish(session, &mut state, None);
-        if has_readers() {
+        if has_readers() && !session.waits_for_space() {
             self.pin_commit_for_readers(session, &mut state).await;
         }
         if !session.end_if_unused() && !session.has_ended() {
-            // The file was opened again in the meantime.
+            // The file was opened again in the meantime, or keeps its data until there is space.
             return;
         }
         let older = end_session(&self.sessions, &self.inodes, session, &mut state).await;
@@ -69,12 +84,15 @@ impl OpenFiles {
         let mut state = session.lock().await;
         let is_pending = session.was_last_truncated_by(*role) && !session.only_appends() && state.check().is_ok();
         let may_be_unfinished = session.has_positional_handles() && session.file_attributes().size_bytes > 0;
-        if is_pending && !may_be_unfinished {
-            if let Err(error) = state.commit(0).await {
-                self.record_lost_file(session.key(), error);
-            }
-            self.unlock_after_commit(session, state).await;
+        if may_be_unfinished {
+            return;
         }
+        state.mark_finished();
+        match if is_pending { state.commit(0).await } else { Ok(()) } {
+            Ok(()) => state.release_from_queues(false).await,
+            Err(error) => self.record_if_lost(session, error),
+        }
+        self.unlock_after_commit(session, state).await;
     }
 
     /// Ends a session even if it has open handles. Returns true if it had a writer and was committed.
@@ -94,6 +112,13 @@ impl OpenFiles {
         }
         self.close_session(&session).await;
         was_written && has_name && !session.has_failed()
+    }
+
+    /// Records the `error` of a commit that no program receives, unless the session still has its data.
+    pub(crate) fn record_if_lost(&self, session: &WriteSession, error: FsError) {
+        if session.has_failed() {
+            self.record_lost_file(session.key(), error);
+        }
     }
 
     pub(crate) fn record_lost_file(&self, key: Key, error: FsError) {

@@ -10,7 +10,7 @@ use super::OpenFiles;
 use super::session_end::end_session;
 use crate::filesystem::kernel::REPEATED_OPEN_TIMEOUT;
 use crate::filesystem::posix::{FsError, Inode, OpenMode, check_caller, stale_if_key_changed, while_caller_waits};
-use crate::filesystem::store::{Blob, NewSegment, REPLACE_RIGHTS};
+use crate::filesystem::store::{Blob, NewSegment, REPLACE_RIGHTS, SegmentLayout};
 use crate::filesystem::writing::{CommitTarget, Contents, SessionParams, WriteSession};
 
 /// The maximum number of attempts to reserve a session for a repeated open. An attempt fails only if the key's file
@@ -55,7 +55,8 @@ impl OpenFiles {
             if must_be_new { while_caller_waits(self.store.reserve(key, anchoring)).await? } else { None };
         let segment = self.begin(key).await?;
         let new_file = segment.new_file();
-        let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
+        let mut contents = Contents::empty(self.store.clone(), self.budget.clone());
+        contents.adopt(segment);
         let opening = SessionParams {
             contents,
             key: key.clone(),
@@ -100,8 +101,8 @@ impl OpenFiles {
         }
         let stored = self.store.stamped_entry(key).await?.ok_or(FsError::LookAgain)?;
         check_regular(&stored.entry)?;
-        let segment = self.begin_replacing_segment(key).await?;
-        let contents = Contents::empty(self.store.clone(), self.budget.clone(), segment);
+        let mut contents = Contents::empty(self.store.clone(), self.budget.clone());
+        contents.offer(self.begin_replacing_segment(key).await)?;
         let opening = SessionParams::of_stored(contents, key, Precondition::None, stored)?;
         self.open_or_join(opening, None, true, required_inode)
     }
@@ -123,10 +124,10 @@ impl OpenFiles {
         let precondition = Precondition::Blob(stored.entry.blob);
         let mut contents = Contents::from_blob(self.store.clone(), self.budget.clone(), blob.clone());
         if writes {
-            let layout = contents.fixed_layout().or(self.layout);
+            let layout = contents.next_layout(self.layout);
             let target = CommitTarget { key: key.clone(), anchor: None, precondition, only_appends: !overwrites };
             let begun = while_caller_waits(target.begin(&self.store, layout, target.only_appends)).await;
-            contents.adopt(begun.map_err(stale_if_key_changed)?);
+            contents.offer(begun.map_err(stale_if_key_changed))?;
         }
         let opening = SessionParams::of_stored(contents, key, precondition, stored)?;
         self.open_or_join(opening, Some(blob), overwrites, None)
@@ -139,7 +140,7 @@ impl OpenFiles {
     }
 
     async fn begin(&self, key: &Key) -> Result<Box<dyn NewSegment>, FsError> {
-        while_caller_waits(self.store.create_blob(key, None, Precondition::None, self.layout))
+        while_caller_waits(self.store.create_blob(key, None, Precondition::None, SegmentLayout::New(self.layout)))
             .await
             .map_err(stale_if_key_changed)
     }

@@ -166,7 +166,6 @@ impl FileSystem {
         let keeps_data = change.size_bytes.is_some_and(|size_bytes| size_bytes > 0);
         let handle = change.handle.filter(|_| keeps_data).and_then(|handle| self.handles.get(handle).ok());
         if let Some(Handle::Writer(writer)) = handle.as_deref() {
-            writer.check_refusal()?;
             session.check_handle(writer.role)?;
         }
         let shrinks = change.size_bytes.is_some_and(|size_bytes| size_bytes < session.file_attributes().size_bytes);
@@ -350,6 +349,11 @@ async fn resize_and_commit(
         // A writer that has joined in the meantime must not commit the new length.
         return Err(state.fail(error).await);
     }
+    let has_other_changes = session.was_opened();
     session.mark_opened();
-    state.commit_for_caller(0).await
+    match state.commit_for_caller(0).await {
+        // A call that has failed must not take effect later.
+        Err(error) if !has_other_changes => Err(state.revoke(error).await),
+        committed => committed,
+    }
 }

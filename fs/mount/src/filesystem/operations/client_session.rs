@@ -1,13 +1,17 @@
-//! Reports the files that depend on the client session, and their loss when the session expires or is evicted.
+//! Reports the files that depend on the client session, and continues or saves them when the session expires
+//! or is evicted.
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 
 use crate::filesystem::inodes::InodeTable;
 use crate::filesystem::locks::Locks;
 use crate::filesystem::store::Store;
-use crate::filesystem::writing::SessionTable;
+use crate::filesystem::writing::{SessionTable, WriteSession};
+
+/// The maximum number of files that are continued or saved concurrently.
+const CONCURRENCY_LIMIT: usize = 64;
 
 /// Follows the client's sessions until dropped.
 pub(super) async fn follow(store: Arc<Store>, sessions: Arc<SessionTable>, inodes: Arc<InodeTable>, locks: Arc<Locks>) {
@@ -21,8 +25,18 @@ pub(super) async fn follow(store: Arc<Store>, sessions: Arc<SessionTable>, inode
     loop {
         fence.ended().await;
         fence = store.session_fence();
-        // Locking a write session fails it and reports its loss, even if its program is idle.
-        let writes = join_all(sessions.live().into_iter().map(|session| async move { drop(session.lock().await) }));
+        let writes = stream::iter(sessions.live()).for_each_concurrent(CONCURRENCY_LIMIT, resume);
         tokio::join!(writes, locks.log_lost(|inode| inodes.key(inode)));
+    }
+}
+
+/// Decides the fate of a file's uncommitted changes, even if its program is idle.
+async fn resume(session: Arc<WriteSession>) {
+    let mut state = session.lock().await;
+    if !state.is_clean()
+        && !session.has_ended()
+        && let Err(error) = state.resume().await
+    {
+        tracing::debug!(key = %session.key(), %error, "an open file has ended with the client session");
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_client::ClientError;
 use futures_util::{FutureExt, StreamExt, stream};
 
 use super::FileSystem;
@@ -43,8 +44,7 @@ impl FileSystem {
         let flushed = self.commit_for(&writer.session, &mut state, (pid, signal), false).await;
         self.files.unlock_after_commit(&writer.session, state).await;
         flushed?;
-        self.commit_links(&writer.session).await?;
-        writer.check_refusal()
+        self.commit_links(&writer.session).await
     }
 
     /// Returns true if the release of `handle` would commit an empty file.
@@ -68,7 +68,7 @@ impl FileSystem {
         let flushed = self.commit_for(&session, &mut state, (pid, signal), true).await;
         self.files.unlock_after_commit(&session, state).await;
         // Shells ignore this error, and a process that exits cannot receive it.
-        flushed.inspect_err(|error| self.files.record_lost_file(session.key(), error.clone()))?;
+        flushed.inspect_err(|error| self.files.record_if_lost(&session, error.clone()))?;
         self.commit_links(&session).await
     }
 
@@ -87,7 +87,7 @@ impl FileSystem {
         self.files.publish(&session, &mut state, None);
         drop(state);
         self.files.budget.notify_idle();
-        committed.inspect_err(|error| self.files.record_lost_file(session.key(), error.clone()))?;
+        committed.inspect_err(|error| self.files.record_if_lost(&session, error.clone()))?;
         self.commit_links(&session).await
     }
 
@@ -107,6 +107,7 @@ impl FileSystem {
         let discards = signal != 0 && self.options.killed_writer == KilledWriter::Aborts;
         if signal != 0 && !discards {
             tracing::warn!(key = %session.key(), pid, signal, "the writer was killed by a signal; committing the data written so far");
+            state.interrupt(FsError::WriterKilled { signal });
         }
         if discards {
             state.abort_killed_writer(signal).await
@@ -118,12 +119,26 @@ impl FileSystem {
     }
 
     /// Commits everything that was written to the file on this mount, through any handle, even if the file is empty.
-    /// Waits for the file's deferred attribute changes, and fails if one was lost.
+    /// Waits for the file's deferred attribute changes, and fails if one of them or an earlier write was lost.
     ///
     /// On success the data is durable and visible on all mounts.
-    pub(crate) async fn sync(&self, handle: u64) -> Result<(), FsError> {
-        let handle = self.handles.get(handle)?;
-        let (inode, session) = match handle.as_ref() {
+    pub(crate) async fn sync(&self, number: u64) -> Result<(), FsError> {
+        let handle = self.handles.get(number)?;
+        let synced = self.sync_handle(&handle).await;
+        let file = match handle.as_ref() {
+            Handle::Writer(writer) => writer.session.stored_inode(),
+            Handle::Reader { inode, .. } => Some(self.inodes.home(*inode)),
+            Handle::Directory(_) => None,
+        };
+        let lost = file.map_or(Ok(()), |file| self.sessions.losses.report(file, number, self.handles.next_number()));
+        // A refusal would let the program believe that a retry can still store everything.
+        let may_retry =
+            synced.as_ref().is_err_and(FsError::is_refusal) && handle.writer().is_ok_and(|it| !it.session.has_failed());
+        if may_retry { lost.and(synced) } else { synced.and(lost) }
+    }
+
+    async fn sync_handle(&self, handle: &Handle) -> Result<(), FsError> {
+        let (inode, session) = match handle {
             Handle::Writer(writer) => (writer.inode, Some(Arc::clone(&writer.session))),
             Handle::Reader { inode, session: Some(own), .. } if own.has_failed() => (*inode, Some(Arc::clone(own))),
             Handle::Reader { inode, .. } => (*inode, self.files.session_to_sync(*inode)),
@@ -136,8 +151,8 @@ impl FileSystem {
             synced?;
             self.commit_links(&session).await?;
         }
-        let key = match handle.as_ref() {
-            Handle::Writer(writer) => writer.check_refusal().map(|()| Some(writer.session.key()))?,
+        let key = match handle {
+            Handle::Writer(writer) => Some(writer.session.key()),
             _ => self.inodes.key(inode),
         };
         let Some(key) = key else { return Ok(()) };
@@ -243,12 +258,16 @@ impl FileSystem {
         self.files.drain_session(Arc::clone(&session)).await && is_copied && self.commit_links(&session).await.is_ok()
     }
 
-    /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the
-    /// attribute changes that failed or are still unconfirmed.
+    /// Waits a limited time for deferred changes. Returns [`FileSystem::lost_files`], followed by the closed files
+    /// that wait for space, and the attribute changes that failed or are still unconfirmed.
     pub(crate) async fn losses(&self) -> Vec<LostFile> {
         self.names.touches.flush_within(DEFERRED_CHANGES_TIMEOUT / 2).await;
         let changes = self.store.lost_changes(DEFERRED_CHANGES_TIMEOUT).await;
         let mut lost = self.lost_files();
+        let why = "the file is closed, but only this mount has its data until there is space".to_owned();
+        let (waiting, error) = (self.sessions.live(), FsError::from(ClientError::NoSpace { why }));
+        let waiting = waiting.iter().filter(|session| session.waits_for_space());
+        lost.extend(waiting.map(|session| LostFile { key: session.key(), error: error.clone() }));
         for change in changes.into_iter().map(|(key, error)| LostFile { key, error: error.into() }) {
             if !lost.contains(&change) {
                 lost.push(change);

@@ -19,7 +19,7 @@ use crate::filesystem::posix::{
     FileAttributes, FsError, Inode, calling_command, check_caller, new_attributes, stale_if_key_changed,
     while_caller_waits,
 };
-use crate::filesystem::store::Blob;
+use crate::filesystem::store::{Blob, SegmentLayout};
 
 impl FileSystem {
     /// Creates and commits an empty file, a FIFO or a socket.
@@ -181,7 +181,7 @@ impl FileSystem {
         attributes: Attributes,
     ) -> Result<KeyEntry, FsError> {
         // A precondition would lock the key, so that other callers got EEXIST before the link exists.
-        let begin = self.store.create_blob(&key, None, Precondition::None, self.options.layout);
+        let begin = self.store.create_blob(&key, None, Precondition::None, SegmentLayout::New(self.options.layout));
         // After an error, dropping the segment aborts it.
         let mut segment = while_caller_waits(begin).await?;
         let (mut digest, mut rows, size_bytes) = (Digest::ZERO, 0, target.len() as u64);

@@ -78,7 +78,8 @@ impl FileSystem {
         if !is_kept {
             return Ok(());
         }
-        if !self.is_in_transaction(session, state) {
+        // Half of an update under a lock is worse than the last commit.
+        if !(state.is_changed_in_place() && self.is_locked_here(session)) {
             match state.commit_before_deletion(self.lack_of_progress().boxed()).await {
                 Ok(()) => return Ok(()),
                 Err(error) => tracing::warn!(%key, %error, "cannot commit an open file before its deletion"),

@@ -6,7 +6,7 @@
 //! If the kernel has no name to look up, the second attempt opens the file in place.
 
 use std::ffi::OsStr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use cairn_client::{Anchoring, ClientError};
 use cairn_proto::records::{Key, KeyEntry};
@@ -341,7 +341,7 @@ impl FileSystem {
         // nothing.
         let role =
             self.join_session(session, inode, mode).await.inspect_err(|_| self.inodes.remove_writer(inode, usage))?;
-        let writer = Writer { session: Arc::clone(session), inode, usage, role, refusal: OnceLock::new() };
+        let writer = Writer { session: Arc::clone(session), inode, usage, role };
         Ok(OpenedFile { handle: self.handles.add(Handle::Writer(writer)), pages: usage.pages })
     }
 
@@ -368,6 +368,8 @@ impl FileSystem {
             {
                 None
             }
+            // Emptying a file needs no space.
+            Err(error) if error.is_no_space() => None,
             opened => opened.map_err(stale_if_key_changed)?,
         };
         if !session.was_opened() {
@@ -375,6 +377,9 @@ impl FileSystem {
         }
         check_caller()?;
         session.mark_opened();
+        if let Some(file) = session.stored_inode().filter(|_| mode.truncates) {
+            self.sessions.losses.forget(file);
+        }
         if let Some(segment) = replacement {
             state.replace_at_open(segment);
         } else if mode.truncates {

@@ -19,7 +19,7 @@ use crate::filesystem::writing::{SaveTerms, SessionState, WriteSession};
 const CONCURRENCY_LIMIT: usize = 16;
 /// The maximum number of searches for due files per interval.
 const SEARCHES_PER_INTERVAL: u32 = 32;
-/// The number of attempts per interval for a file whose masters or nodes are missing.
+/// The number of attempts per interval for a file that lacks masters, nodes or space.
 const RETRIES_PER_INTERVAL: u32 = 10;
 /// A longer interval has the same effect, and could not be added to an [`Instant`].
 const INTERVAL_LIMIT: Duration = Duration::from_hours(365 * 24);
@@ -33,9 +33,14 @@ enum Treatment {
 }
 
 impl FileSystem {
+    /// Stores the changes that no program commits, until dropped.
+    pub(crate) async fn store_periodically(&self) {
+        tokio::join!(self.store_due_files(), self.files.repeat_postponed_commits());
+    }
+
     /// Stores each open file whose oldest unsaved change is one interval old, until dropped. Returns immediately if
     /// there is no interval.
-    pub(crate) async fn store_periodically(&self) {
+    async fn store_due_files(&self) {
         let Some(interval) = self.options.commit_interval.filter(|interval| !interval.is_zero()) else { return };
         let (interval, turns) = (interval.min(INTERVAL_LIMIT), &Semaphore::new(CONCURRENCY_LIMIT));
         let (mut running, mut started) = (FuturesUnordered::new(), HashSet::new());
@@ -75,7 +80,7 @@ impl FileSystem {
     async fn store_or_postpone(&self, session: &Arc<WriteSession>, interval: Duration) -> Duration {
         let Err(error) = Box::pin(self.store_open_file(session)).await else { return interval / SEARCHES_PER_INTERVAL };
         tracing::warn!(key = %session.key(), %error, "periodic commit postponed; the file keeps its uncommitted data");
-        if error.is_temporary() && !error.is_no_space() { interval / RETRIES_PER_INTERVAL } else { interval }
+        if error.is_temporary() { interval / RETRIES_PER_INTERVAL } else { interval }
     }
 
     /// Commits or saves a session, or records its loss. Fails if that has to wait for another attempt. The requests
@@ -84,6 +89,9 @@ impl FileSystem {
         let is_stored = !session.has_failed() && session.file_attributes().has_name;
         let terms = if is_stored { session.fetch_save_terms().await? } else { SaveTerms::default() };
         let mut state = session.lock().await;
+        if !state.is_clean() && state.resume().await.is_ok() {
+            state.restrict_stored_mode().await?;
+        }
         let treatment = self.treatment(session, &state, &terms);
         if treatment == Treatment::Skip {
             state.skip_save().await;
@@ -103,6 +111,9 @@ impl FileSystem {
             return Ok(());
         }
         state.set_saving(true);
+        if self.options.commits_all {
+            state.mark_finished();
+        }
         let stored = match spare {
             Some(spare) => OnOutage::Wait.apply_to(state.save(&terms, spare)).await,
             None => OnOutage::Wait.apply_to(state.commit_or_postpone()).await,
@@ -142,20 +153,17 @@ impl FileSystem {
         let is_log = state.has_log_changes(session) || self.is_committable_wal(session);
         // `job >result` keeps the old result until the job writes something.
         let is_requested = self.options.commits_all && (is_log || state.has_uncommitted_data());
+        // The commit of a closed file is being repeated already.
+        let may_commit = state.check_replacement().is_ok() && !session.waits_for_space();
         if !is_usable {
             Treatment::Skip
-        } else if (is_requested && terms.may_replace) || (is_log && state.may_commit_early(terms)) {
+        } else if may_commit && ((is_requested && terms.may_replace) || (is_log && state.may_commit_early(terms))) {
             Treatment::Commit
-        } else if state.has_uncommitted_data() && !self.is_in_transaction(session, state) {
+        } else if state.has_uncommitted_data() && !self.is_wal_index(session) {
             Treatment::Save
         } else {
             Treatment::Skip
         }
-    }
-
-    /// Returns true if a program updates the file under a lock. Its last commit is then better than the current state.
-    pub(super) fn is_in_transaction(&self, session: &WriteSession, state: &SessionState) -> bool {
-        state.is_changed_in_place() && self.is_locked_here(session)
     }
 
     /// Keeps a stopping mount from committing a file that is still open, unless it is a log. If the mount `is_unused`,
@@ -165,13 +173,15 @@ impl FileSystem {
         let has_data = state.has_uncommitted_data();
         let is_open = session.has_writers() && state.check().is_ok() && !state.is_unlinked();
         let is_log = state.has_log_changes(session) || (state.is_clean() && !session.has_positional_handles());
+        if is_open && !is_unused && !self.options.commits_all {
+            state.interrupt(FsError::Abandoned);
+        }
         if !is_open || is_log || (if has_data { self.options.commits_all } else { is_unused }) {
             return;
         }
         // An ended session reports no failure of its own.
         session.end();
-        let saves = !self.is_in_transaction(session, &state);
-        if let Some(error) = state.stop(saves, self.is_wal_index(session)).await {
+        if let Some(error) = state.stop(self.is_wal_index(session)).await {
             self.files.record_uncommitted_file(session.key(), error);
         }
     }

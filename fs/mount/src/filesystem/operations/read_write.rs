@@ -10,7 +10,7 @@ use cairn_proto::records::{Usage, saturated};
 use super::FileSystem;
 use crate::filesystem::inodes::{InodeFile, Pages};
 use crate::filesystem::open_files::{Handle, Writer};
-use crate::filesystem::posix::FsError;
+use crate::filesystem::posix::{FsError, writes_lost};
 use crate::filesystem::store::Blob;
 use crate::filesystem::writing::{Payload, SessionGuard};
 
@@ -116,12 +116,10 @@ impl FileSystem {
         writer.session.record_write(&self.store);
         self.files.restore_length(writer).await;
         let mut state = writer.session.lock().await;
-        writer.check_refusal()?;
         if offset.is_some() {
             writer.session.check_handle(writer.role)?;
         }
         let written = state.write(offset, &data, drops_privileges).await;
-        state.note_write_result(&written);
         // The kernel keeps the written pages locked until it has the reply, so they cannot be dropped here.
         let cached = (writer.usage.pages == Pages::Kept).then_some(writer.inode);
         self.files.unlock(&writer.session, state, cached).await;
@@ -137,24 +135,25 @@ impl FileSystem {
         let handle = self.handles.get(handle)?;
         let writer = handle.writer()?;
         let mut state = writer.session.lock().await;
-        writer.check_refusal()?;
         writer.session.check_handle(writer.role)?;
         self.claim_pages(writer, &state)?;
         self.inodes.note_mapped_write(writer.inode);
         // Thousands of requests can wait for the lock, so their futures must be small.
-        let written = Box::pin(state.write(Some(offset), &data, false)).await;
+        let written = Box::pin(state.write_mapped(offset, &data)).await;
         Box::pin(self.files.unlock(&writer.session, state, Some(writer.inode))).await;
         written
     }
 
     /// Fails the write session of `handle`, whose program is about to get `error`. The program cannot know which of its
     /// bytes were written, so none may be committed. Does not wait for the operation that failed, which may still be
-    /// running. A lack of space fails only the handle if the session has nothing but appends to commit.
+    /// running. A refusal, and the report of an earlier loss, leave the session intact.
     pub(crate) fn fail_writer(&self, handle: u64, error: &FsError) {
         if let Ok(handle) = self.handles.get(handle)
             && let Handle::Writer(writer) = handle.as_ref()
+            && !error.is_refusal()
+            && *error != writes_lost()
         {
-            writer.fail(error);
+            writer.session.fail(error);
         }
     }
 
@@ -167,8 +166,7 @@ impl FileSystem {
             return Ok(Some(0));
         }
         let target = self.handles.get(range.to)?;
-        let writer @ Writer { session, inode, role, .. } = target.writer()?;
-        writer.check_refusal()?;
+        let Writer { session, inode, role, .. } = target.writer()?;
         // The kernel would give the copy's length to an inode that shows an older version.
         if range.from_offset != range.to_offset || !self.inodes.shows(*inode, session) {
             return Ok(None);
@@ -188,7 +186,6 @@ impl FileSystem {
         session.check_handle(*role)?;
         let offsets = range.to_offset..range.to_offset.saturating_add(range.length);
         let shared = state.share(blob, offsets, drops_privileges).await;
-        state.note_write_result(&shared);
         self.files.unlock(session, state, None).await;
         shared
     }
@@ -216,20 +213,13 @@ impl FileSystem {
     /// becomes a hole.
     pub(crate) async fn reserve(&self, handle: u64, offset: u64, length: u64, keeps_size: bool) -> Result<(), FsError> {
         let handle = self.handles.get(handle)?;
-        let writer @ Writer { session, inode, .. } = handle.writer()?;
-        writer.check_refusal()?;
+        let Writer { session, inode, .. } = handle.writer()?;
         let end = offset.saturating_add(length);
         let missing = end.saturating_sub(session.file_attributes().size_bytes);
-        if missing > 0 {
-            let growth = Usage { bytes: saturated(missing), keys: 0 };
-            for quota in self.store.quotas().await? {
-                quota.check(growth).map_err(|refusal| ClientError::from_refusal("reserve space", refusal))?;
-            }
-            let free = self.capacity().await?.free_bytes;
-            if missing > free {
-                let why = format!("the file must grow by {missing} B, but the cluster has only {free} B of free space");
-                return Err(ClientError::NoSpace { why }.into());
-            }
+        if missing > 0
+            && let Err(error) = self.check_free_space(missing).await
+        {
+            return session.lock().await.note_refusal(Err(error));
         }
         if keeps_size {
             return Ok(());
@@ -241,6 +231,19 @@ impl FileSystem {
             self.files.drop_stale_pages_in_use(*inode).await;
         }
         reserved
+    }
+
+    async fn check_free_space(&self, missing: u64) -> Result<(), FsError> {
+        let growth = Usage { bytes: saturated(missing), keys: 0 };
+        for quota in self.store.quotas().await? {
+            quota.check(growth).map_err(|refusal| ClientError::from_refusal("reserve space", refusal))?;
+        }
+        let free = self.capacity().await?.free_bytes;
+        if missing > free {
+            let why = format!("the file must grow by {missing} B, but the cluster has only {free} B of free space");
+            return Err(ClientError::NoSpace { why }.into());
+        }
+        Ok(())
     }
 
     /// Returns the first position of `target` at or after `offset`, or `None` if the file has none.
@@ -264,8 +267,7 @@ impl FileSystem {
     /// `keeps_size` is set. Returns false, and changes nothing, if the caller must write the zeros instead.
     pub(crate) async fn punch(&self, handle: u64, range: Range<u64>, keeps_size: bool) -> Result<bool, FsError> {
         let handle = self.handles.get(handle)?;
-        let writer @ Writer { session, inode, role, .. } = handle.writer()?;
-        writer.check_refusal()?;
+        let Writer { session, inode, role, .. } = handle.writer()?;
         let mut state = session.lock().await;
         // The kernel zeroes the range in the cached pages of `inode`, so no reader may have another version there.
         let is_shown = self.inodes.shows(*inode, session);

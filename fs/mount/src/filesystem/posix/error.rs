@@ -155,6 +155,11 @@ impl FsError {
         matches!(self, Self::Store(ClientError::NoSpace { .. }))
     }
 
+    /// Returns true if the error refuses one change that does not fit, and leaves the file's earlier changes intact.
+    pub(crate) const fn is_refusal(&self) -> bool {
+        self.is_no_space() || matches!(self, Self::TooLarge { .. })
+    }
+
     /// Returns true for errors that occur in normal operation and are not logged.
     #[must_use]
     pub fn is_ordinary(&self) -> bool {
@@ -172,6 +177,12 @@ impl FsError {
 pub(crate) fn file_is_waiting() -> FsError {
     let why = "the file's last writes are waiting for masters or nodes; try again when those are back".to_owned();
     ClientError::Unavailable { what: "change the name", why }.into()
+}
+
+/// Returns the error of an `fsync` that has stored all present changes, but follows the loss of earlier ones.
+pub(crate) fn writes_lost() -> FsError {
+    let why = "earlier writes to it were lost; cairn status names the cause".to_owned();
+    ClientError::Refused { what: "sync the file", why }.into()
 }
 
 /// Maps a changed or deleted key to [`FsError::LookAgain`]. Nothing has been written yet, so the kernel can repeat the

@@ -16,14 +16,14 @@ use cairn_client::{
 use cairn_codec::{Digest, Layout};
 use cairn_proto::ids::{BlobId, SegmentId};
 use cairn_proto::records::{
-    AttributeMask, Attributes, Extent, Key, KeyEntry, Segment, StampedEntry, UserAttributeChange, UserAttributes,
+    AttributeMask, Attributes, Extent, Key, KeyEntry, Segment, StampedEntry, Usage, UserAttributeChange, UserAttributes,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
 use tokio::time::Instant;
 
 use super::lock_service::LockService;
-use super::values::{Capacity, DirectoryAttributes, Enclosure, Placement};
+use super::values::{Capacity, DirectoryAttributes, Enclosure, Placement, SegmentLayout};
 
 type Result<T, E = ClientError> = std::result::Result<T, E>;
 /// Lists the keys of the files that have uncommitted changes.
@@ -78,13 +78,13 @@ pub(crate) trait BlobStore: StoreActivity {
     /// Reserves `key` for an exclusive create, and fails if it exists. The fake returns no reservation to release.
     async fn reserve(&self, key: &Key, anchoring: Anchoring) -> Result<Option<KeyReservation>>;
     /// Opens a `CreateBlob` transaction, which checks the precondition, places a segment and reserves space. With an
-    /// anchor, a refused request is repeated at the current form of `key`. No `layout` selects the cluster's default.
+    /// anchor, a refused request is repeated at the current form of `key`.
     async fn create_blob(
         &self,
         key: &Key,
         anchor: Option<Anchor>,
         precondition: Precondition,
-        layout: Option<Layout>,
+        layout: SegmentLayout,
     ) -> Result<Box<dyn NewSegment>>;
     /// Returns a transaction for a further commit of `key` if that needs no request. Only the commit checks the key.
     async fn take_prepared(&self, key: &Key, layout: Layout) -> Result<Option<Box<dyn NewSegment>>>;
@@ -101,16 +101,20 @@ pub(crate) trait BlobStore: StoreActivity {
     /// Stores a commit that lost a conflict as a refused version, and returns the version's number. `source` is the
     /// blob whose extents it reuses.
     async fn keep_refused(&self, commit: BlobCommit, source: Option<BlobId>, anchor: Option<Anchor>) -> Result<u64>;
-    /// Stores a commit as an unfinished version. Its rows stay readable after a refusal.
+    /// Stores a commit as an unfinished version, and returns the usage that quotas count for it. Its rows stay
+    /// readable after a refusal.
     async fn save_unfinished(
         &self,
         commit: BlobCommit,
         source: Option<BlobId>,
         anchor: Option<Anchor>,
         attributes: CommitAttributes,
-    ) -> Result<(wire::UnfinishedId, StampedEntry)>;
+    ) -> Result<(wire::UnfinishedId, StampedEntry, Usage)>;
     /// Discards an unfinished version, or with `only_abandons` leaves it to the administrators.
     async fn release_unfinished(&self, version: wire::UnfinishedId, only_abandons: bool) -> Result<()>;
+    /// Lets the queues take the file with this number, or fail it if it `is_incomplete`. Sends no request unless its
+    /// last commit has made it wait.
+    async fn end_write(&self, file: u64, is_incomplete: bool) -> Result<()>;
 
     // Names and attributes.
     async fn delete(&self, key: &Key) -> Result<()>;
@@ -206,7 +210,7 @@ pub(crate) trait BlobStore: StoreActivity {
     fn key_limit_bytes(&self) -> usize;
     /// Returns the cluster's total and free space.
     async fn capacity(&self) -> Result<Capacity>;
-    /// Returns true if some node is nearly full, so that writers should call [`NewSegment::may_lack_space`].
+    /// Returns true if some node is nearly full, so that writers should call [`NewSegment::reserve`].
     fn is_low_on_space(&self) -> bool;
     /// Returns the quotas that apply to all of the store's keys.
     async fn quotas(&self) -> Result<Vec<wire::Quota>>;
@@ -223,6 +227,10 @@ pub(crate) trait BlobStore: StoreActivity {
     fn shared_locks(&self) -> Option<Arc<dyn LockService>>;
     /// Returns the fence for a change that is accepted now.
     fn session_fence(&self) -> SessionFence;
+    /// Returns true if the ended session of `fence` is known to have timed out, and not to have been evicted.
+    async fn has_timed_out(&self, fence: &SessionFence) -> Result<bool>;
+    /// Fails while programs rely on locks that have ended with their session.
+    fn check_locks(&self) -> Result<()>;
     /// Limits the time for which writes wait for the cluster.
     fn set_write_timeout(&self, timeout: Option<Duration>);
     /// Returns the deadline of a request that the current operation starts now.
@@ -262,24 +270,26 @@ pub(crate) trait NewSegment: Send {
     fn id(&self) -> SegmentId;
     /// Returns the file number to use if the commit creates a new file.
     fn new_file(&self) -> u64;
-    /// Prepares for a row of `length` bytes. If its nodes are full, the store may pad the short rows and continue in a
-    /// further segment. The caller must then use [`NewSegment::locate`].
+    /// Prepares for a row of `length` bytes. If its nodes are full or it was sealed, the store may pad the short rows
+    /// and continue in a further segment. The caller must then use [`NewSegment::locate`]. A refusal changes nothing.
     async fn make_room(&mut self, length: usize) -> Result<()>;
+    /// Works like [`NewSegment::make_room`], and keeps the space for all `length` bytes of rows that are still unsent.
+    async fn reserve(&mut self, length: usize) -> Result<()>;
+    /// Returns true if the segment can accept no further row.
+    fn is_exhausted(&self) -> bool;
+    /// Returns true if the written rows can be committed, or can at least be read.
+    async fn has_rows_intact(&mut self) -> bool;
     /// Returns the row at which the latest further segment starts, or 0. Earlier rows can only be read.
     fn first_writable_row(&self) -> u64;
     /// Replaces the rows of [`NewSegment::id`] in `extents` with those of the segments that store them.
     fn locate(&self, extents: Vec<Extent>) -> Vec<Extent>;
-    /// Announces that [`NewSegment::seal`] or [`NewSegment::confirm_rows`] follows the next rows immediately.
+    /// Announces that [`NewSegment::seal`] follows the next rows immediately.
     fn expect_seal(&mut self);
     async fn write_row(&mut self, row: u64, data: Bytes) -> Result<()>;
     /// Reads back `range` of a row that was written earlier.
     async fn read_range(&mut self, row: u64, range: Range<usize>) -> Result<Bytes>;
-    /// Returns true if the store might lack space for the written rows, or for `row_length` more bytes of rows.
-    async fn may_lack_space(&mut self, row_length: usize) -> bool;
-    /// Waits until the store has accepted the written rows. That does not make them durable.
-    async fn confirm_rows(&mut self) -> Result<()>;
     /// Makes all rows durable in preparation for `commit`. They stay readable until the segment is dropped, even if the
-    /// commit is refused because the key has changed.
+    /// commit is refused because the key has changed or space is short.
     async fn seal(&mut self, commit: &BlobCommit) -> Result<Segment>;
     /// Aborts the transaction and discards the rows.
     async fn abort(self: Box<Self>);

@@ -21,7 +21,7 @@ use cairn_client::{
 use cairn_codec::Layout;
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{
-    AttributeMask, Attributes, KEY_LIMIT_BYTES, Key, KeyEntry, StampedEntry, UploadKey, UserAttributeChange,
+    AttributeMask, Attributes, KEY_LIMIT_BYTES, Key, KeyEntry, StampedEntry, UploadKey, Usage, UserAttributeChange,
     UserAttributes, prefix_pattern,
 };
 use cairn_proto::security::Right;
@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use super::blob_store::{Blob, BlobStore, NewSegment, OpenWrites, StoreActivity, Watch};
 use super::lock_service::LockService;
-use super::values::{Capacity, DirectoryAttributes, Enclosure, REPLACE_RIGHTS};
+use super::values::{Capacity, DirectoryAttributes, Enclosure, REPLACE_RIGHTS, SegmentLayout};
 use blob::ClientBlob;
 use key_prefix::KeyPrefix;
 use segment::ClientSegment;
@@ -108,13 +108,21 @@ impl ClientStore {
         &self,
         key: &Key,
         precondition: Precondition,
-        layout: Option<Layout>,
+        layout: SegmentLayout,
     ) -> Result<Box<dyn NewSegment>, ClientError> {
         self.client.check_locks("write the file")?;
         // The masters check the right to replace only at the commit, and do not see the key of a prepared transaction.
         let replaces = matches!(precondition, Precondition::Blob(_));
         self.client.check_rights(key, if replaces { REPLACE_RIGHTS } else { &[Right::Write] }).await?;
-        Ok(self.segment_of(self.client.begin(key, precondition, layout).await?))
+        let continued = |layout, size_bytes, may_change_layout| {
+            let file = wire::ContinuedFile { size_bytes, may_change_layout };
+            self.client.begin_continued(key, precondition, (layout, file))
+        };
+        Ok(self.segment_of(match layout {
+            SegmentLayout::New(chosen) => self.client.begin(key, precondition, chosen).await?,
+            SegmentLayout::Exact(own) => continued(own, 0, false).await?,
+            SegmentLayout::Preferred(own, size_bytes) => continued(own, size_bytes, true).await?,
+        }))
     }
 }
 
@@ -244,7 +252,7 @@ impl BlobStore for ClientStore {
         key: &Key,
         anchor: Option<Anchor>,
         precondition: Precondition,
-        layout: Option<Layout>,
+        layout: SegmentLayout,
     ) -> Result<Box<dyn NewSegment>, ClientError> {
         let key = self.prefix.prepend(key)?;
         match anchor {
@@ -268,13 +276,21 @@ impl BlobStore for ClientStore {
         attributes: Option<&CommitAttributes>,
         anchoring: Anchoring,
     ) -> Result<KeyEntry, ClientError> {
-        let CommitAttributes { user_attributes, merge: attribute_merge, replaces_unfinished, .. } =
-            attributes.cloned().unwrap_or_default();
+        let CommitAttributes {
+            user_attributes,
+            merge: attribute_merge,
+            replaces_unfinished,
+            was_accepted,
+            stays_open,
+            ..
+        } = attributes.cloned().unwrap_or_default();
         let options = CommitOptions {
             user_attributes,
             attribute_merge,
             anchoring,
             replaces_unfinished,
+            was_accepted,
+            stays_open,
             ..CommitOptions::default()
         };
         Ok(self.client.commit_with(self.prefix.prepend_to_commit(commit)?, file, &options).await?.0)
@@ -482,12 +498,16 @@ impl BlobStore for ClientStore {
         source: Option<BlobId>,
         anchor: Option<Anchor>,
         attributes: CommitAttributes,
-    ) -> Result<(wire::UnfinishedId, StampedEntry), ClientError> {
+    ) -> Result<(wire::UnfinishedId, StampedEntry, Usage), ClientError> {
         self.client.save_unfinished(self.prefix.prepend_to_commit(commit)?, source, anchor, attributes).await
     }
 
     async fn release_unfinished(&self, version: wire::UnfinishedId, only_abandons: bool) -> Result<(), ClientError> {
         self.client.release_unfinished(version, only_abandons).await.map(drop)
+    }
+
+    async fn end_write(&self, file: u64, is_incomplete: bool) -> Result<(), ClientError> {
+        self.client.end_write(file, is_incomplete).await
     }
 
     async fn keeps_history(&self) -> Result<bool, ClientError> {
@@ -516,6 +536,14 @@ impl BlobStore for ClientStore {
 
     fn session_fence(&self) -> SessionFence {
         self.client.session_fence()
+    }
+
+    async fn has_timed_out(&self, fence: &SessionFence) -> Result<bool, ClientError> {
+        self.client.has_timed_out(fence).await
+    }
+
+    fn check_locks(&self) -> Result<(), ClientError> {
+        self.client.check_locks("store the file")
     }
 
     fn set_write_timeout(&self, timeout: Option<Duration>) {

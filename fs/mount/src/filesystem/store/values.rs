@@ -1,5 +1,6 @@
 //! The values that a store returns beside those of the client.
 
+use cairn_codec::Layout;
 use cairn_proto::records::{Attributes, DEFAULT_OWNER, Pool};
 use cairn_proto::security::Right;
 use cairn_proto::wire;
@@ -9,6 +10,17 @@ use crate::filesystem::posix::{AttributeChange, PERMISSION_BITS, STICKY_BIT, wit
 
 /// The rights that a commit needs if its key exists.
 pub(crate) const REPLACE_RIGHTS: &[Right] = &[Right::Write, Right::Delete];
+
+/// The layout that a writer requests for a segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SegmentLayout {
+    /// For a file without data: the chosen layout, or else the current one of its pool.
+    New(Option<Layout>),
+    /// For further rows of a file that cannot change its layout now.
+    Exact(Layout),
+    /// For further rows of a file of this size. The segment gets the current layout if this one is outdated.
+    Preferred(Layout, u64),
+}
 
 /// The capacity that a mount can use, in logical bytes, which exclude erasure coding overhead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -34,6 +34,7 @@ pub(crate) enum Call {
     Rename,
     SetAttributes,
     ChangeNames,
+    MakeRoom,
     WriteRow,
     ReadRow,
     Seal,
@@ -253,6 +254,11 @@ impl FakeStore {
             state.halted.subscribe()
         };
         halted.wait_for(Option::is_none).await.expect("the store owns the sender");
+        self.take_fault(call)
+    }
+
+    /// Counts a call that no pause halts, and returns the fault that was injected for it.
+    fn take_fault(&self, call: Call) -> Result<(), ClientError> {
         let mut state = self.0.lock();
         *state.calls.entry(call).or_default() += 1;
         match state.faults.iter().position(|(at, _)| *at == call) {

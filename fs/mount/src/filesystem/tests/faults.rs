@@ -4,12 +4,18 @@ use std::time::Duration;
 
 use cairn_client::ClientError;
 use nix::errno::Errno;
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
-use super::kernel::{APPEND, Kernel, ROW, TRUNCATE, WRITE, pattern};
+use super::kernel::{APPEND, Kernel, READ, ROW, TRUNCATE, WRITE, pattern};
 use crate::filesystem::testing::Call;
 
 fn no_space() -> ClientError {
     ClientError::NoSpace { why: "node-1 is full".to_owned() }
+}
+
+fn damaged() -> ClientError {
+    ClientError::Protocol { peer: "node-1".to_owned(), why: "a damaged response".to_owned() }
 }
 
 fn unknown() -> ClientError {
@@ -27,7 +33,14 @@ async fn s05_open_for_writing_fails_without_space_masters_or_nodes() {
     {
         for (name, mode) in [("new", WRITE), ("old", TRUNCATE), ("old", APPEND)] {
             kernel.store.fail_next(Call::Begin, error.clone());
-            assert_eq!(kernel.open(name, mode).await.unwrap_err().errno(), errno, "{name}");
+            let opened = kernel.open(name, mode).await;
+            if let (Ok(&handle), "old", Errno::ENOSPC) = (opened.as_ref(), name, errno) {
+                kernel.store.fail_next(Call::Begin, error.clone());
+                assert_eq!(kernel.write(handle, 0, b"new").await.unwrap_err().errno(), errno);
+                kernel.files.release(handle).await.unwrap();
+            } else {
+                assert_eq!(opened.unwrap_err().errno(), errno, "{name}");
+            }
         }
     }
     assert!(kernel.store.all_faults_triggered());
@@ -36,11 +49,11 @@ async fn s05_open_for_writing_fails_without_space_masters_or_nodes() {
 }
 
 #[tokio::test]
-async fn s21_failure_is_sticky_and_key_keeps_last_commit() {
+async fn s93_loss_is_sticky_and_key_keeps_last_commit() {
     for (call, error, errno) in [
-        (Call::WriteRow, no_space(), Errno::ENOSPC),
-        (Call::Seal, no_space(), Errno::ENOSPC),
-        (Call::Commit, no_space(), Errno::ENOSPC),
+        (Call::WriteRow, damaged(), Errno::EIO),
+        (Call::Seal, damaged(), Errno::EIO),
+        (Call::Commit, damaged(), Errno::EIO),
         (Call::Commit, unknown(), Errno::ETIMEDOUT),
     ] {
         let kernel = Kernel::new();
@@ -63,27 +76,79 @@ async fn s21_failure_is_sticky_and_key_keeps_last_commit() {
 }
 
 #[tokio::test]
-async fn s21_failed_row_write_is_reported_to_writer() {
+async fn s21_lack_of_space_at_any_step_fails_one_call_and_loses_nothing() {
+    for seed in 0..60 {
+        let (kernel, mut random) = (Kernel::new(), SmallRng::seed_from_u64(seed));
+        let (handle, mut expected) = (kernel.open("f", WRITE).await.unwrap(), Vec::new());
+        for step in 0..30 {
+            if kernel.store.all_faults_triggered() {
+                let calls = [Call::Begin, Call::MakeRoom, Call::WriteRow, Call::Seal, Call::Commit, Call::Save];
+                kernel.store.fail_next(calls[random.random_range(0..calls.len())], no_space());
+            }
+            match random.random_range(0..5) {
+                0 if kernel.files.sync(handle).await.is_ok() => {
+                    assert_eq!(kernel.committed_data("f").unwrap(), expected)
+                }
+                0 => {}
+                1 => kernel.files.save_open_files().await,
+                _ => {
+                    let offset = random.random_range(0..=expected.len() + ROW);
+                    let data = pattern(random.random_range(1..3 * ROW), step);
+                    while let Err(error) = kernel.write(handle, offset as u64, &data).await {
+                        assert_eq!(error.errno(), Errno::ENOSPC);
+                    }
+                    expected.resize(expected.len().max(offset + data.len()), 0);
+                    expected[offset..offset + data.len()].copy_from_slice(&data);
+                }
+            }
+            assert_eq!(kernel.read(handle).await.unwrap(), expected, "seed {seed}, step {step}");
+        }
+        if kernel.files.sync(handle).await.is_err() {
+            kernel.files.sync(handle).await.unwrap();
+        }
+        assert_eq!(kernel.committed_data("f").unwrap(), expected, "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn s21_closed_file_keeps_its_data_until_there_is_space() {
     let kernel = Kernel::new();
-    let handle = kernel.open("f", WRITE).await.unwrap();
-    kernel.write(handle, 0, &pattern(ROW, 1)).await.unwrap();
-    kernel.store.fail_next(Call::WriteRow, no_space());
-    assert_eq!(kernel.write(handle, ROW as u64, &pattern(ROW, 2)).await.unwrap_err().errno(), Errno::ENOSPC);
+    let (handle, files) = (kernel.open("f", WRITE).await.unwrap(), kernel.files.clone());
+    tokio::spawn(async move { files.store_periodically().await });
+    kernel.write(handle, 0, b"accepted").await.unwrap();
+    (0..3).for_each(|_| kernel.store.fail_next(Call::Commit, no_space()));
     assert_eq!(kernel.close(handle).await.unwrap_err().errno(), Errno::ENOSPC);
-    assert_eq!(kernel.committed_data("f"), None);
-    assert_eq!(kernel.list().await.unwrap(), [""; 0]);
+    assert_eq!((kernel.committed_data("f"), kernel.cat("f").await.unwrap()), (None, b"accepted".into()));
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    assert_eq!((kernel.committed_data("f").unwrap(), kernel.files.lost_files()), (b"accepted".into(), vec![]));
 }
 
 #[tokio::test]
-async fn s21_failed_second_commit_keeps_first() {
+async fn s21_appends_outlast_a_lack_of_space_while_they_are_reapplied() {
     let kernel = Kernel::new();
-    let handle = kernel.open("f", WRITE).await.unwrap();
-    kernel.write(handle, 0, b"first").await.unwrap();
-    kernel.flush(handle).await.unwrap();
+    kernel.store.put("log", b"1");
+    let (handle, data) = (kernel.open("log", APPEND).await.unwrap(), pattern(3 * ROW, 1));
+    kernel.write(handle, 1, &data).await.unwrap();
+    kernel.store.put("log", b"12");
     kernel.store.fail_next(Call::Begin, no_space());
-    kernel.write(handle, 5, b" second").await.unwrap();
-    assert_eq!(kernel.close(handle).await.unwrap_err().errno(), Errno::ENOSPC);
-    assert_eq!(kernel.cat("f").await.unwrap(), b"first");
+    assert_eq!(kernel.flush(handle).await.unwrap_err().errno(), Errno::ENOSPC);
+    kernel.close(handle).await.unwrap();
+    assert_eq!(kernel.committed_data("log").unwrap(), [b"12", &data[..]].concat());
+}
+
+#[tokio::test]
+async fn s93_loss_fails_the_sync_of_each_later_handle_until_one_has_reported_it() {
+    let kernel = Kernel::new();
+    kernel.store.put("f", b"old");
+    let writer = kernel.open("f", WRITE).await.unwrap();
+    kernel.write(writer, 0, b"lost").await.unwrap();
+    kernel.store.fail_next(Call::Commit, damaged());
+    kernel.files.release(writer).await.unwrap();
+    for handle in [kernel.open("f", READ).await.unwrap(), kernel.open("f", WRITE).await.unwrap()] {
+        assert_eq!(kernel.files.sync(handle).await.unwrap_err().errno(), Errno::EIO);
+        kernel.files.sync(handle).await.unwrap();
+    }
+    kernel.files.sync(kernel.open("f", WRITE).await.unwrap()).await.unwrap();
 }
 
 #[tokio::test]
@@ -91,11 +156,11 @@ async fn s20_file_is_listed_as_lost_when_commit_at_release_fails() {
     let kernel = Kernel::new();
     let handle = kernel.open("f", WRITE).await.unwrap();
     kernel.write(handle, 0, b"lost").await.unwrap();
-    kernel.store.fail_next(Call::Commit, no_space());
+    kernel.store.fail_next(Call::Commit, damaged());
     kernel.files.release(handle).await.unwrap();
     let lost = kernel.files.lost_files();
     assert_eq!(lost.len(), 1);
-    assert_eq!((lost[0].key.as_str(), lost[0].error.errno()), ("f", Errno::ENOSPC));
+    assert_eq!((lost[0].key.as_str(), lost[0].error.errno()), ("f", Errno::EIO));
     assert_eq!(kernel.files.drain(false).await.lost, lost);
 }
 

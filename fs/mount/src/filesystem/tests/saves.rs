@@ -78,7 +78,7 @@ async fn s113_unfinished_version_ends_with_an_unlink_but_outlasts_a_failure() {
         kernel.write(handle, 0, b"data").await.unwrap();
     }
     pass(31).await;
-    kernel.store.fail_next(Call::Commit, ClientError::NoSpace { why: "a full disk".to_owned() });
+    kernel.store.fail_next(Call::Commit, ClientError::Refused { what: "commit", why: "a fault".to_owned() });
     kernel.close(failed).await.unwrap_err();
     kernel.unlink("a").await.unwrap();
     pass(61).await;

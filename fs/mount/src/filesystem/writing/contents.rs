@@ -8,6 +8,7 @@ mod length;
 mod merge_plan;
 mod open_segment;
 mod patches;
+mod placement;
 mod rebase;
 mod row_buffers;
 mod row_map;
@@ -27,7 +28,7 @@ use tokio::time::Instant;
 use super::payload::Payload;
 use super::row_budget::RowBudget;
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::{Blob, NewSegment, Store};
+use crate::filesystem::store::{Blob, NewSegment, SegmentLayout, Store};
 use buffering::KEPT_ROWS;
 use layout_change::WritePattern;
 use merge_plan::plan_merges;
@@ -73,18 +74,19 @@ impl CommitTarget {
     pub(super) async fn begin_for_rows(
         &self,
         store: &Store,
-        layout: Layout,
+        layout: SegmentLayout,
         defers_conflict: bool,
     ) -> Result<Box<dyn NewSegment>, ClientError> {
         if defers_conflict
             && matches!(self.precondition, Precondition::Blob(_))
-            && let Some(prepared) = store.take_prepared(&self.key, layout).await?
+            && let SegmentLayout::Exact(own) | SegmentLayout::Preferred(own, _) = layout
+            && let Some(prepared) = store.take_prepared(&self.key, own).await?
         {
             return Ok(prepared);
         }
-        match self.begin(store, Some(layout), defers_conflict).await {
+        match self.begin(store, layout, defers_conflict).await {
             Err(ClientError::KeyNotFound { .. }) if defers_conflict => {
-                Self { precondition: Precondition::None, ..self.clone() }.begin(store, Some(layout), false).await
+                Self { precondition: Precondition::None, ..self.clone() }.begin(store, layout, false).await
             }
             begun => begun,
         }
@@ -94,7 +96,7 @@ impl CommitTarget {
     pub(crate) async fn begin(
         &self,
         store: &Store,
-        layout: Option<Layout>,
+        layout: SegmentLayout,
         accepts_any_version: bool,
     ) -> Result<Box<dyn NewSegment>, ClientError> {
         let begin = |precondition| store.create_blob(&self.key, self.anchor, precondition, layout);
@@ -114,7 +116,8 @@ pub(crate) struct FrozenContents {
     pub(crate) digest: Digest,
 }
 
-/// The data of a file that is being written. It must not be used after an error.
+/// The data of a file that is being written. After an error, it may be used only if a write, an eviction or a commit
+/// has lacked space or its client session, and [`Contents::is_intact`] returns true.
 ///
 /// Invariants between calls:
 /// - The first `filled_bytes` are in rows, and each row has a location. The rest of the file is implicit zeros.
@@ -122,6 +125,7 @@ pub(crate) struct FrozenContents {
 /// - A buffered row is not a hole. If it is dirty and needs sealed bytes, `source` or `earlier_source` has them.
 /// - `digest` is the sum over the stored versions of the rows, minus the digest of the rows in `shared`.
 /// - In the open segment, only the row `partial` is not full. At the seal it must be the last row.
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Contents {
     pub(super) store: Arc<Store>,
     budget: Arc<RowBudget>,
@@ -137,6 +141,10 @@ pub(crate) struct Contents {
     segment: Option<Box<dyn NewSegment>>,
     /// The time at which the segment was opened, if it was opened before its first row was written.
     begun: Instant,
+    /// Whether the last request for a segment was refused or gave another layout. The next write then repeats it.
+    is_unplaced: bool,
+    /// Whether the nodes of the segment keep space for the dirty rows.
+    is_reserved: bool,
     next_open_row: u64,
     /// The row of the file after the one that the open segment received last.
     next_in_order: Option<u64>,
@@ -157,10 +165,9 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Creates an empty file that writes to `segment`.
-    pub(crate) fn empty(store: Arc<Store>, budget: Arc<RowBudget>, segment: Box<dyn NewSegment>) -> Self {
-        let layout = segment.layout();
-        Self { segment: Some(segment), ..Self::without_segment(store, budget, layout) }
+    /// Creates an empty file, which needs [`Contents::offer`] before its first write.
+    pub(crate) fn empty(store: Arc<Store>, budget: Arc<RowBudget>) -> Self {
+        Self::without_segment(store, budget, Layout::default())
     }
 
     fn without_segment(store: Arc<Store>, budget: Arc<RowBudget>, layout: Layout) -> Self {
@@ -177,6 +184,8 @@ impl Contents {
             pattern: WritePattern::default(),
             segment: None,
             begun: Instant::now(),
+            is_unplaced: false,
+            is_reserved: false,
             next_open_row: 0,
             next_in_order: None,
             revisits_rows: false,
@@ -190,7 +199,7 @@ impl Contents {
         }
     }
 
-    /// Creates the contents of a committed blob. They are readable, and [`Contents::adopt`] adds a segment for writing.
+    /// Creates the contents of a committed blob. They are readable, and [`Contents::offer`] adds a segment for writing.
     pub(crate) fn from_blob(store: Arc<Store>, budget: Arc<RowBudget>, blob: Arc<dyn Blob>) -> Self {
         let mut contents = Self::without_segment(store, budget, blob.layout().unwrap_or_default());
         contents.committed = Some(blob.entry());
@@ -247,7 +256,6 @@ impl Contents {
             self.write_in_row(target, row, within, data.split_to(taken)).await?;
             at += taken as u64;
         }
-        self.size_bytes = self.size_bytes.max(at);
         Ok(())
     }
 
@@ -318,6 +326,7 @@ impl Contents {
     pub(crate) async fn freeze(&mut self, target: &CommitTarget) -> Result<FrozenContents, FsError> {
         self.check_hole(self.size_bytes)?;
         self.finish_sharing().await?;
+        self.prepare_sending(target).await?;
         self.zero_fill_to_size(target).await?;
         self.send_dirty_rows(target).await?;
         if self.rows.hole_rows() == self.rows.rows() {
@@ -382,6 +391,11 @@ impl Contents {
 
     const fn row_size(&self) -> usize {
         self.layout.row_size_bytes()
+    }
+
+    /// Records that the rows reach at least `end`.
+    fn extend_rows(&mut self, end: u64) {
+        (self.filled_bytes, self.size_bytes) = (self.filled_bytes.max(end), self.size_bytes.max(end));
     }
 
     /// Splits a file offset into a row number and an offset within that row.

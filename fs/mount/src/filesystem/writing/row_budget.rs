@@ -111,19 +111,9 @@ impl RowMemory {
 
     /// Releases all memory beyond `bytes`.
     pub(super) fn shrink_to(&mut self, bytes: usize) {
-        drop(self.split_off(bytes));
-    }
-
-    /// Moves all memory beyond `bytes` to the result.
-    pub(super) fn split_off(&mut self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let needed = self.budget.units_of(bytes) as usize;
         debug_assert!(needed <= self.units.num_permits(), "memory must be reserved before it is used");
-        self.units.split(self.units.num_permits().saturating_sub(needed))
-    }
-
-    /// Returns the memory that all other files hold.
-    pub(super) fn bytes_of_others(&self) -> usize {
-        (self.budget.limit_units - self.budget.units.available_permits() - self.units.num_permits()) * UNIT_BYTES
+        drop(self.units.split(self.units.num_permits().saturating_sub(needed)));
     }
 }
 

@@ -11,12 +11,15 @@ mod late_commits;
 mod limits;
 mod linked_data;
 mod losses;
+mod phase;
 mod progress;
+mod queueing;
 mod recodings;
+mod resumption;
 mod saves;
 mod uncommitted;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use cairn_client::{Anchor, KeyReservation, Precondition, RequestContext};
@@ -29,6 +32,7 @@ use tokio::time::Instant;
 
 use super::contents::{CommitTarget, Contents};
 use super::quota_claims::QuotaClaim;
+use super::unsynced_losses::UnsyncedLosses;
 use crate::filesystem::kernel::ChangeStamp;
 use crate::filesystem::posix::{FileAttributes, FsError, Inode, next_change_time};
 use crate::filesystem::store::Store;
@@ -37,7 +41,9 @@ use handles::HandleCounts;
 use late_commits::LastWrite;
 use limits::LimitFigures;
 use losses::PendingChanges;
+use phase::{Event, LifeCycle};
 use progress::{Progress, Step};
+use queueing::Completeness;
 use saves::Saves;
 
 pub(crate) use handles::HandleRole;
@@ -50,7 +56,8 @@ pub(crate) struct WriteSession {
     /// The inode that lookups resolve to. Changed only under the lock of the inode table.
     inode: Mutex<Inode>,
     shown_inode: Inode,
-    failure: Arc<OnceLock<FsError>>,
+    life: Arc<LifeCycle>,
+    losses: Arc<UnsyncedLosses>,
     state: AsyncMutex<SessionState>,
     name: Mutex<SessionName>,
     snapshot: Mutex<StatSnapshot>,
@@ -80,7 +87,7 @@ struct StatSnapshot {
     stored_changed: ChangeTime,
     /// Whether the uncommitted changes can be reapplied on another version.
     only_appends: bool,
-    has_appends_to_keep: bool,
+    has_accepted_changes: bool,
     moves: Moves,
     uncommitted: UncommittedChanges,
     unsaved_since: Option<Instant>,
@@ -123,9 +130,7 @@ pub(crate) struct ContentChange {
 }
 
 /// The mutable state of a write session.
-///
-/// The boolean fields are independent of each other, so they are not an enum.
-#[allow(clippy::struct_excessive_bools)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags describe the data, and are independent of the phase")]
 pub(crate) struct SessionState {
     store: Arc<Store>,
     contents: Contents,
@@ -136,6 +141,7 @@ pub(crate) struct SessionState {
     figures: Option<LimitFigures>,
     pending: PendingChanges,
     saves: Saves,
+    completeness: Completeness,
     /// Keeps other clients from creating the key until the first commit of an exclusive create.
     reservation: Option<KeyReservation>,
     attributes: Attributes,
@@ -166,12 +172,10 @@ pub(crate) struct SessionState {
     last_writer: Option<u32>,
     /// Whether the file was truncated, synced or given attributes. A flush then commits it even if it is empty.
     commits_if_empty: bool,
-    is_unlinked: bool,
     /// See [`SessionName::is_displaced`].
     is_displaced: bool,
-    /// The first error, which all later operations return. Shared with [`WriteSession`], which can set it while an
-    /// operation holds the lock.
-    failure: Arc<OnceLock<FsError>>,
+    /// Shared with [`WriteSession`], which can fail or end while an operation holds the lock.
+    life: Arc<LifeCycle>,
     /// Shared with [`WriteSession`], which renews it before a write waits for the lock.
     last_write: Arc<Mutex<LastWrite>>,
     /// Changes that the inode table has not received yet.
@@ -222,13 +226,19 @@ impl SessionParams {
 }
 
 impl WriteSession {
-    pub(crate) fn new(number: u64, inode: Inode, opening: SessionParams, claim: QuotaClaim) -> Self {
+    pub(super) fn new(
+        number: u64,
+        inode: Inode,
+        opening: SessionParams,
+        claim: QuotaClaim,
+        losses: Arc<UnsyncedLosses>,
+    ) -> Self {
         let SessionParams { contents, key, precondition, attributes, shown_inode, new_file, reservation, .. } = opening;
         let stored = opening.stored.map(|stored| stored.entry);
         let stored_changed = opening.stored.map_or_default(|stored| stored.changed);
         let committed = if let Precondition::Blob(blob) = precondition { Some(blob) } else { None };
         let only_appends = precondition != Precondition::Absent && (stored.is_none() || committed.is_some());
-        let failure = Arc::new(OnceLock::new());
+        let life = Arc::new(LifeCycle::default());
         let last_write = Arc::new(Mutex::new(LastWrite::at_open(key.clone())));
         let name = Mutex::new(SessionName { key: key.clone(), is_displaced: false });
         let anchor = stored.map(|stored| Anchor::File(stored.file)).or(opening.directory);
@@ -241,6 +251,7 @@ impl WriteSession {
             figures: None,
             pending: PendingChanges::default(),
             saves: Saves::at_open(committed.is_none()),
+            completeness: Completeness { awaits_close: committed.is_none(), interruption: None },
             stored,
             stored_changed,
             changed: if committed.is_some() { stored_changed } else { next_change_time(stored_changed) },
@@ -257,9 +268,8 @@ impl WriteSession {
             origin: RequestContext::origin(),
             last_writer: None,
             commits_if_empty: false,
-            is_unlinked: false,
             is_displaced: false,
-            failure: Arc::clone(&failure),
+            life: Arc::clone(&life),
             last_write: Arc::clone(&last_write),
             change: None,
             uncopied_from: None,
@@ -269,7 +279,8 @@ impl WriteSession {
             number,
             inode: Mutex::new(inode),
             shown_inode,
-            failure,
+            life,
+            losses,
             name,
             opened: (state.opened_key.clone(), SystemTime::now()),
             snapshot: Mutex::new(state.snapshot()),
@@ -331,12 +342,27 @@ impl WriteSession {
     /// Returns true if the session has failed. Its handles then get the error, and its name resolves to the last
     /// commit.
     pub(crate) fn has_failed(&self) -> bool {
-        self.failure.get().is_some() || self.snapshot.lock().is_unfinished
+        self.life.check().is_err() || self.snapshot.lock().is_unfinished
     }
 
     /// Fails the session without waiting for the operation that is running. No commit begins afterwards.
     pub(crate) fn fail(&self, error: &FsError) {
-        self.failure.get_or_init(|| error.clone());
+        self.life.apply(Event::Fail(error.clone()));
+        if self.snapshot.lock().has_accepted_changes {
+            self.record_loss();
+        }
+    }
+
+    /// Makes the next `fsync` of the file fail. A file that was never committed can get no further handle.
+    fn record_loss(&self) {
+        if let Some(file) = self.stored_inode() {
+            self.losses.record(file, self.number);
+        }
+    }
+
+    /// Returns the inode number of the last commit, which a new session of the file would show.
+    pub(crate) fn stored_inode(&self) -> Option<Inode> {
+        Inode::of_file(self.stored()?.file).ok()
     }
 
     /// Returns the last commit if the contents still begin with all its bytes.
@@ -369,11 +395,6 @@ impl WriteSession {
     /// Returns the moves to other clients' versions. They change together with [`Self::stored`].
     pub(crate) fn moves(&self) -> Moves {
         self.snapshot.lock().moves
-    }
-
-    /// Returns true if the session has uncommitted appends and no other changes.
-    pub(crate) fn has_appends_to_keep(&self) -> bool {
-        self.snapshot.lock().has_appends_to_keep
     }
 
     /// Returns the file's part of the row budget after its last operation.
@@ -426,7 +447,6 @@ impl WriteSession {
     fn guard<'a>(&'a self, mut state: MutexGuard<'a, SessionState>) -> SessionGuard<'a> {
         let SessionName { key, is_displaced } = self.name();
         (state.target.key, state.is_displaced) = (key, is_displaced);
-        state.fail_if_fenced();
         SessionGuard { state, session: self, _step: self.begin_step() }
     }
 }
@@ -454,8 +474,11 @@ impl std::ops::DerefMut for SessionGuard<'_> {
 
 impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
-        self.state.settle_pending_changes();
+        let has_lost = self.state.settle_pending_changes();
         *self.session.snapshot.lock() = self.state.snapshot();
+        if has_lost {
+            self.session.record_loss();
+        }
     }
 }
 
@@ -468,12 +491,12 @@ impl SessionState {
             attributes: self.attributes,
             changed: self.changed,
             anchor: self.target.anchor,
-            has_name: !self.is_unlinked,
+            has_name: self.life.has_name(),
             is_unfinished: self.is_changing,
             stored: self.stored,
             stored_changed: self.stored_changed,
             only_appends: self.target.only_appends,
-            has_appends_to_keep: self.has_appends_to_keep(),
+            has_accepted_changes: self.pending.are_acknowledged,
             moves: self.moves,
             unsaved_since: self.unsaved_since(),
             origin: self.origin.clone(),

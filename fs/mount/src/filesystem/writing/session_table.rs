@@ -12,11 +12,12 @@ use cairn_proto::records::Key;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::quota_claims::{QuotaClaim, QuotaClaims};
 use super::row_budget::RowBudget;
 use super::session::{SessionName, SessionParams, WriteSession};
+use super::unsynced_losses::UnsyncedLosses;
 use crate::filesystem::kernel::KernelCache;
 use crate::filesystem::posix::Inode;
 
@@ -27,11 +28,14 @@ const EVICTION_TURN: Duration = Duration::from_secs(1);
 pub(crate) struct SessionTable {
     next_number: AtomicU64,
     claims: Arc<QuotaClaims>,
+    pub(crate) losses: Arc<UnsyncedLosses>,
     sessions: Mutex<LiveSessions>,
     /// Notified whenever a key is bound to a session or unbound.
     kernel: Arc<KernelCache>,
     /// Notified when [`LiveSessions::deleted`] grows.
     deletions: Notify,
+    /// Notified when [`LiveSessions::postponed`] grows.
+    postponements: Notify,
 }
 
 #[derive(Default)]
@@ -42,6 +46,8 @@ struct LiveSessions {
     live: HashMap<u64, Arc<WriteSession>>,
     /// The numbers of the sessions whose files other clients have deleted or replaced, until they are examined.
     deleted: HashSet<u64>,
+    /// The numbers of the sessions whose last commit must be repeated.
+    postponed: HashSet<u64>,
 }
 
 impl LiveSessions {
@@ -70,16 +76,19 @@ impl SessionTable {
         Self {
             next_number: AtomicU64::new(0),
             claims: Arc::default(),
+            losses: Arc::default(),
             sessions: Mutex::default(),
             kernel,
             deletions: Notify::new(),
+            postponements: Notify::new(),
         }
     }
 
     /// Creates a session and binds it to its key. Returns `None` if another session has the key and has not failed.
     pub(crate) fn open(&self, inode: Inode, opening: SessionParams) -> Option<Arc<WriteSession>> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let session = Arc::new(WriteSession::new(number, inode, opening, QuotaClaim::new(Arc::clone(&self.claims))));
+        let claim = QuotaClaim::new(Arc::clone(&self.claims));
+        let session = Arc::new(WriteSession::new(number, inode, opening, claim, Arc::clone(&self.losses)));
         let mut sessions = self.sessions.lock();
         let key = session.key();
         if sessions.by_key.get(&key).is_some_and(|bound| !bound.has_failed()) {
@@ -149,6 +158,20 @@ impl SessionTable {
         self.sessions.lock().live.remove(&session.number());
     }
 
+    /// Records that the last commit of `session` must be repeated.
+    pub(crate) fn postpone(&self, session: &WriteSession) {
+        self.sessions.lock().postponed.insert(session.number());
+        self.postponements.notify_one();
+    }
+
+    /// Waits until a commit is postponed, and then for `pause`. Returns the sessions of all such commits.
+    pub(crate) async fn take_postponed(&self, pause: Duration) -> Vec<Arc<WriteSession>> {
+        self.postponements.notified().await;
+        sleep(pause).await;
+        let postponed = std::mem::take(&mut self.sessions.lock().postponed);
+        postponed.into_iter().filter_map(|number| self.get(number)).collect()
+    }
+
     /// Returns the active session with this number.
     pub(crate) fn get(&self, number: u64) -> Option<Arc<WriteSession>> {
         self.sessions.lock().live.get(&number).cloned()
@@ -205,7 +228,7 @@ impl SessionTable {
         let mut evictions = JoinSet::new();
         loop {
             budget.wait_for_shortage().await;
-            let mut holders = self.live();
+            let (mut holders, mut lacks_space) = (self.live(), false);
             holders.retain(|session| budget.reclaims_from(session.buffered_bytes()));
             holders.sort_by_cached_key(|session| Reverse(session.buffered_bytes()));
             for session in holders {
@@ -213,10 +236,19 @@ impl SessionTable {
                     // A file has at most one eviction in the set, because that holds its lock.
                     while evictions.try_join_next().is_some() {}
                     evictions.spawn(evict_row(Arc::clone(&session)));
-                    if timeout(EVICTION_TURN, evictions.join_next()).await.is_err() {
-                        tracing::debug!("a buffered row waits for its nodes; evicting those of other files");
+                    match timeout(EVICTION_TURN, evictions.join_next()).await {
+                        Ok(Some(Ok(false))) => {
+                            lacks_space = true;
+                            break;
+                        }
+                        Ok(_) => {}
+                        Err(_) => tracing::debug!("a buffered row waits for its nodes; evicting those of other files"),
                     }
                 }
+            }
+            if lacks_space {
+                sleep(EVICTION_TURN).await;
+                budget.notify_idle();
             }
         }
     }
@@ -229,10 +261,13 @@ async fn record_loss(session: Arc<WriteSession>) {
     }
 }
 
-async fn evict_row(session: Arc<WriteSession>) {
-    if let Some(mut state) = session.try_lock()
-        && let Err(error) = state.evict_rows(1).await
-    {
+/// Returns false if the row stays in memory because the nodes lack space.
+async fn evict_row(session: Arc<WriteSession>) -> bool {
+    let Some(mut state) = session.try_lock() else { return true };
+    let Err(error) = state.evict_rows(1).await else { return true };
+    let is_lost = state.check().is_err();
+    if is_lost {
         tracing::warn!(key = %session.key(), inode = %session.inode(), %error, "cannot write out a buffered row; the file's uncommitted data is lost");
     }
+    is_lost
 }

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use cairn_client::{Anchor, ClientError, FollowedKey, NameChangeKind, Precondition, StampedChange};
-use cairn_codec::Layout;
 use cairn_proto::records::{AttributeMask, Key};
 
 use super::ClientStore;
 use crate::filesystem::store::blob_store::{Blob, NewSegment};
+use crate::filesystem::store::values::SegmentLayout;
 
 /// The maximum number of attempts of one request. Each further attempt means that the file was renamed again.
 const FOLLOW_ATTEMPTS: usize = 1000;
@@ -38,7 +38,7 @@ impl ClientStore {
         mut key: Key,
         anchor: Anchor,
         precondition: Precondition,
-        layout: Option<Layout>,
+        layout: SegmentLayout,
     ) -> Result<Box<dyn NewSegment>, ClientError> {
         for _ in 0..FOLLOW_ATTEMPTS {
             let error = match self.begin_at(&key, precondition, layout).await {

@@ -33,7 +33,20 @@ impl NewSegment for ClientSegment {
 
     async fn make_room(&mut self, length: usize) -> Result<(), ClientError> {
         let _transfer = Transfer::begin();
-        self.writer.make_room(length).await
+        self.writer.require_room(length).await
+    }
+
+    async fn reserve(&mut self, length: usize) -> Result<(), ClientError> {
+        let _transfer = Transfer::begin();
+        self.writer.reserve(length).await
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.writer.is_exhausted()
+    }
+
+    async fn has_rows_intact(&mut self) -> bool {
+        self.writer.has_rows_intact().await
     }
 
     fn first_writable_row(&self) -> u64 {
@@ -50,21 +63,12 @@ impl NewSegment for ClientSegment {
 
     async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
         let _transfer = Transfer::begin();
-        self.writer.write_row(row, data).await
+        self.writer.accept_row(row, data).await
     }
 
     async fn read_range(&mut self, row: u64, range: Range<usize>) -> Result<Bytes, ClientError> {
         let _transfer = Transfer::begin();
         self.writer.read_range(row, range).await
-    }
-
-    async fn may_lack_space(&mut self, row_length: usize) -> bool {
-        self.writer.last().may_lack_space(row_length).await
-    }
-
-    async fn confirm_rows(&mut self) -> Result<(), ClientError> {
-        let _transfer = Transfer::begin();
-        self.writer.last().flush().await
     }
 
     async fn seal(&mut self, commit: &BlobCommit) -> Result<Segment, ClientError> {

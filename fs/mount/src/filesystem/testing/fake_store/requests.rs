@@ -13,7 +13,7 @@ use cairn_client::{
 use cairn_codec::Layout;
 use cairn_proto::ids::{BlobId, SegmentId, SessionId, TransactionId};
 use cairn_proto::records::{
-    AttributeMask, Attributes, KEY_LIMIT_BYTES, Key, KeyEntry, StampedEntry, UserAttributeChange, UserAttributes,
+    AttributeMask, Attributes, KEY_LIMIT_BYTES, Key, KeyEntry, StampedEntry, Usage, UserAttributeChange, UserAttributes,
 };
 use cairn_proto::security::Right;
 use cairn_proto::wire;
@@ -24,8 +24,8 @@ use super::blob::FakeBlob;
 use super::segment::FakeSegment;
 use super::{Call, FakeStore, StoredBlob};
 use crate::filesystem::store::{
-    Blob, BlobStore, Capacity, DirectoryAttributes, Enclosure, LockService, NewSegment, OpenWrites, StoreActivity,
-    Watch,
+    Blob, BlobStore, Capacity, DirectoryAttributes, Enclosure, LockService, NewSegment, OpenWrites, SegmentLayout,
+    StoreActivity, Watch,
 };
 
 type Result<T, E = ClientError> = std::result::Result<T, E>;
@@ -134,7 +134,7 @@ impl BlobStore for FakeStore {
         key: &Key,
         anchor: Option<Anchor>,
         precondition: Precondition,
-        layout: Option<Layout>,
+        layout: SegmentLayout,
     ) -> Result<Box<dyn NewSegment>> {
         self.call(Call::Begin).await?;
         // Yield to other tasks, as a real request to a master would.
@@ -148,7 +148,13 @@ impl BlobStore for FakeStore {
             new_file,
             store: self.clone(),
             id: SegmentId::generate(),
-            layout: layout.unwrap_or(state.layout),
+            layout: match layout {
+                SegmentLayout::New(chosen) => chosen.unwrap_or(state.layout),
+                SegmentLayout::Preferred(own, _) if own.chunks() > state.layout.chunks() => state.layout,
+                SegmentLayout::Exact(own) | SegmentLayout::Preferred(own, _) => own,
+            },
+            first_writable_row: 0,
+            is_sealed: false,
             transaction: TransactionId { session: SessionId(1), sequence: state.next_sequence },
             rows: BTreeMap::new(),
         }))
@@ -205,7 +211,7 @@ impl BlobStore for FakeStore {
         _source: Option<BlobId>,
         _anchor: Option<Anchor>,
         attributes: CommitAttributes,
-    ) -> Result<(wire::UnfinishedId, StampedEntry)> {
+    ) -> Result<(wire::UnfinishedId, StampedEntry, Usage)> {
         self.call(Call::Save).await?;
         let mut state = self.0.lock();
         let (layout, bytes, serial) = (state.layout_of(&commit), state.gather(&commit), state.next_serial());
@@ -216,13 +222,29 @@ impl BlobStore for FakeStore {
         state.saved_blobs.insert(blob, Arc::new(StoredBlob { layout, extents, digest, bytes, killed_by: 0 }));
         state.unfinished.insert(serial, (key.clone(), blob));
         let entry = KeyEntry { blob, serial, size_bytes, attributes, file: serial, grown_since: serial };
-        Ok((wire::UnfinishedId { key: key.to_string(), number: serial, ..Default::default() }, entry.into()))
+        Ok((
+            wire::UnfinishedId { key: key.to_string(), number: serial, ..Default::default() },
+            entry.into(),
+            Usage::default(),
+        ))
     }
 
     async fn release_unfinished(&self, version: wire::UnfinishedId, only_abandons: bool) -> Result<()> {
         if !only_abandons {
             self.0.lock().unfinished.remove(&version.number);
         }
+        Ok(())
+    }
+
+    async fn end_write(&self, _file: u64, _is_incomplete: bool) -> Result<()> {
+        Ok(())
+    }
+
+    async fn has_timed_out(&self, _fence: &SessionFence) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn check_locks(&self) -> Result<()> {
         Ok(())
     }
 

@@ -21,6 +21,9 @@ pub(super) struct FakeSegment {
     pub(super) transaction: TransactionId,
     pub(super) rows: BTreeMap<u64, Bytes>,
     pub(super) new_file: u64,
+    /// The rows before this one were sealed for a commit that did not apply.
+    pub(super) first_writable_row: u64,
+    pub(super) is_sealed: bool,
 }
 
 #[async_trait]
@@ -42,6 +45,7 @@ impl NewSegment for FakeSegment {
     async fn write_row(&mut self, row: u64, data: Bytes) -> Result<(), ClientError> {
         self.store.call(Call::WriteRow).await?;
         tokio::task::yield_now().await;
+        assert!(!self.is_sealed && row >= self.first_writable_row, "row {row} is sealed");
         assert!(!data.is_empty() && data.len() <= self.layout.row_size_bytes());
         let mut kept = BytesMut::from(&data[..]);
         if let Some(old) = self.rows.get(&row).filter(|old| old.len() > data.len()) {
@@ -59,6 +63,7 @@ impl NewSegment for FakeSegment {
 
     async fn seal(&mut self, _commit: &BlobCommit) -> Result<Segment, ClientError> {
         self.store.call(Call::Seal).await?;
+        self.is_sealed = true;
         let rows = self.rows.clone();
         let count = rows.len() as u64;
         assert_eq!(rows.keys().copied().collect::<Vec<_>>(), (0..count).collect::<Vec<_>>(), "rows must have no gaps");
@@ -89,23 +94,37 @@ impl NewSegment for FakeSegment {
     async fn abort(self: Box<Self>) {}
 
     async fn make_room(&mut self, _length: usize) -> Result<(), ClientError> {
+        self.store.take_fault(Call::MakeRoom)?;
+        if std::mem::take(&mut self.is_sealed) {
+            // One padded segment stands for a chain.
+            self.first_writable_row = self.rows.len() as u64;
+            if let Some(mut last) = self.rows.last_entry() {
+                let mut padded = BytesMut::from(&last.get()[..]);
+                padded.resize(self.layout.row_size_bytes(), 0);
+                last.insert(padded.freeze());
+            }
+        }
         Ok(())
     }
 
+    async fn reserve(&mut self, length: usize) -> Result<(), ClientError> {
+        self.make_room(length).await
+    }
+
+    fn is_exhausted(&self) -> bool {
+        false
+    }
+
+    async fn has_rows_intact(&mut self) -> bool {
+        true
+    }
+
     fn first_writable_row(&self) -> u64 {
-        0
+        self.first_writable_row
     }
 
     fn locate(&self, extents: Vec<Extent>) -> Vec<Extent> {
         extents
-    }
-
-    async fn may_lack_space(&mut self, _row_length: usize) -> bool {
-        false
-    }
-
-    async fn confirm_rows(&mut self) -> Result<(), ClientError> {
-        Ok(())
     }
 }
 

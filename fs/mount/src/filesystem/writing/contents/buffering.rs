@@ -11,6 +11,7 @@ use super::row_buffers::{Base, RowState};
 use super::row_map::RowLocation;
 use super::{CommitTarget, Contents};
 use crate::filesystem::posix::FsError;
+use crate::filesystem::store::SegmentLayout;
 
 /// Complete rows that would start an extent wait until they form a run of this size. Otherwise a file that is written
 /// in several places would get one extent per row.
@@ -35,7 +36,7 @@ impl Contents {
         } else {
             self.patch_row(target, row, within, &piece).await?;
         }
-        self.filled_bytes = self.filled_bytes.max(end);
+        self.extend_rows(end);
         if self.revisits_rows {
             return Ok(());
         }
@@ -159,14 +160,15 @@ impl Contents {
         bytes: Bytes,
         replaced: Digest,
     ) -> Result<(), FsError> {
+        let digest = row_digest(row, &bytes);
+        self.send(target, row, bytes).await?;
         self.digest.remove(&replaced);
-        self.digest.add(&row_digest(row, &bytes));
-        // The bytes count against the client's own memory limit only once it has accepted them.
-        let _memory = self.buffers.remove_for_sending(row);
-        self.send(target, row, bytes).await
+        self.digest.add(&digest);
+        self.buffers.remove(row..row + 1);
+        Ok(())
     }
 
-    /// Writes the dirty rows to the open segment, and keeps their buffers. The caller must then seal or confirm them.
+    /// Writes the dirty rows to the open segment, and keeps their buffers. The caller must then seal them.
     /// Leaves a conflict to the commit, which can then keep the contents.
     pub(super) async fn send_dirty_rows(&mut self, target: &CommitTarget) -> Result<(), FsError> {
         self.begin_for_dirty_rows(target, true).await?;
@@ -176,6 +178,7 @@ impl Contents {
         for (row, base) in self.buffers.dirty_rows() {
             let (bytes, replaced) = self.assemble(target, row).await?;
             let (length, digest) = (bytes.len(), row_digest(row, &bytes));
+            self.send(target, row, bytes.clone()).await?;
             self.digest.remove(&replaced);
             self.digest.add(&digest);
             let was_unread = matches!(base, Base::Unread { .. });
@@ -190,7 +193,6 @@ impl Contents {
                     if was_unread && !loads { Base::Unread { length } } else { Base::Superseded { digest } };
                 buffered.state = RowState::Clean;
             });
-            self.send(target, row, bytes).await?;
         }
         Ok(())
     }
@@ -204,7 +206,8 @@ impl Contents {
     /// Opens a segment if a dirty row needs one. After a refusal, the rows are still readable.
     async fn begin_for_dirty_rows(&mut self, target: &CommitTarget, defers_conflict: bool) -> Result<(), FsError> {
         if self.segment.is_none() && self.buffers.dirty_count() > 0 {
-            let segment = Box::pin(target.begin_for_rows(&self.store, self.layout, defers_conflict)).await?;
+            let layout = SegmentLayout::Exact(self.layout);
+            let segment = Box::pin(target.begin_for_rows(&self.store, layout, defers_conflict)).await?;
             self.adopt(segment);
         }
         Ok(())

@@ -88,6 +88,7 @@ impl Contents {
         if !punch.rows.is_empty() {
             self.buffers.remove(punch.rows.clone());
             self.rows.replace(punch.rows, RowLocation::Hole);
+            self.drop_reservation();
         }
         self.digest = punch.digest;
         for edge in punch.edges {

@@ -10,6 +10,7 @@ use cairn_codec::Layout;
 
 use super::{CommitTarget, Contents};
 use crate::filesystem::posix::FsError;
+use crate::filesystem::store::{NewSegment, SegmentLayout};
 
 /// The most bytes that are written for a small commit, for each of up to [`SMALL_COMMIT_PLACES`] places in the file.
 const SMALL_COMMIT_BYTES: u64 = 16 << 10;
@@ -141,29 +142,41 @@ impl Contents {
         if !is_cheap || self.pattern.has_failed || self.store.is_low_on_space() {
             return;
         }
-        match self.copy_in(target, layout).await {
-            Ok(copy) => {
-                // Dropping the old segment aborts it in the background.
-                let old = std::mem::replace(self, copy);
-                (self.source, self.committed, self.hold) = (old.source, old.committed, old.hold);
-                self.keeps_last_commit = old.keeps_last_commit;
-            }
-            Err(error) => {
-                tracing::debug!(key = %target.key, %error, "cannot change the size of the file's rows; keeping it");
-                self.pattern.has_failed = true;
-            }
+        let rewritten = match target.begin_for_rows(&self.store, SegmentLayout::Exact(layout), true).await {
+            Ok(segment) => self.rewrite_in(target, segment).await,
+            Err(error) => Err(error.into()),
+        };
+        if let Err(error) = rewritten {
+            tracing::debug!(key = %target.key, %error, "cannot change the size of the file's rows; keeping it");
+            self.pattern.has_failed = true;
         }
     }
 
-    /// Copies all bytes to a new open segment. Needs no memory from the row budget, and leaves conflicts to the commit.
-    async fn copy_in(&mut self, target: &CommitTarget, layout: Layout) -> Result<Self, FsError> {
+    /// Copies all data to `segment`, which becomes the open one. Needs no memory from the row budget. A failure changes
+    /// nothing.
+    pub(super) async fn rewrite_in(
+        &mut self,
+        target: &CommitTarget,
+        segment: Box<dyn NewSegment>,
+    ) -> Result<(), FsError> {
         let mut copy = self.new_empty();
-        copy.adopt(target.begin_for_rows(&self.store, layout, true).await?);
-        for row in 0..copy.layout.row_count(self.size_bytes) {
-            let bytes = self.read(target, row * copy.row_size() as u64, copy.row_size()).await?;
-            copy.replace_row(target, row, bytes).await?;
+        copy.adopt(segment);
+        let row_size = copy.row_size() as u64;
+        while let Some(data) = self.next_data(copy.filled_bytes) {
+            let rows = copy.split(data.start.max(copy.filled_bytes)).0..copy.layout.row_count(data.end);
+            copy.fill(target, rows.start * row_size).await?;
+            for row in rows {
+                let bytes = self.read(target, row * row_size, copy.row_size()).await?;
+                let end = row * row_size + bytes.len() as u64;
+                copy.replace_row(target, row, bytes).await?;
+                copy.extend_rows(end);
+            }
         }
-        (copy.size_bytes, copy.filled_bytes) = (self.size_bytes, self.size_bytes);
-        Ok(copy)
+        copy.size_bytes = self.size_bytes;
+        // Dropping the old segment aborts it in the background.
+        let old = std::mem::replace(self, copy);
+        (self.source, self.committed, self.hold) = (old.source, old.committed, old.hold);
+        self.keeps_last_commit = old.keeps_last_commit;
+        Ok(())
     }
 }

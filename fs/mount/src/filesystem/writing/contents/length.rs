@@ -1,3 +1,5 @@
+use std::ops::Range;
+
 use bytes::Bytes;
 use cairn_codec::Digest;
 use cairn_proto::records::HOLES_LIMIT_BYTES;
@@ -65,13 +67,13 @@ impl Contents {
         }
     }
 
-    /// Drops all data. Returns the open segment if it contained any, so that the caller can abort it.
+    /// Drops all data. Returns the open segment if it contained any or kept space for it, so that the caller can abort it.
     pub(crate) fn drop_all(&mut self) -> Option<Box<dyn NewSegment>> {
         self.buffers.clear();
         self.rows = RowMap::default();
         (self.digest, self.shared) = (Digest::ZERO, None);
         (self.size_bytes, self.filled_bytes) = (0, 0);
-        if self.next_open_row > 0 { self.take_segment() } else { None }
+        if self.next_open_row > 0 || self.is_reserved { self.take_segment() } else { None }
     }
 
     /// Returns the bytes that a commit would store after an extension to `size_bytes`, including the zeros that
@@ -85,6 +87,11 @@ impl Contents {
             if after_last_row < row_size { 0 } else { after_last_row }
         };
         self.size_bytes - self.hole_bytes() + gap - hole
+    }
+
+    /// Returns the zeros that a commit would store after an extension to `size_bytes`.
+    pub(crate) fn zeros_to_store(&self, size_bytes: u64) -> Range<u64> {
+        self.filled_bytes..self.filled_bytes + self.bytes_to_store(size_bytes) - self.bytes_to_store(self.filled_bytes)
     }
 
     /// Returns the bytes in stored rows after a write from `offset` to `end`.
@@ -113,7 +120,7 @@ impl Contents {
                 self.layout.row_count(self.filled_bytes).checked_sub(1).is_some_and(|last| self.is_hole(last));
             if starts_hole || extends_hole {
                 self.rows.replace(row..self.layout.row_count(end), RowLocation::Hole);
-                self.filled_bytes = end;
+                self.extend_rows(end);
                 break;
             }
             let row_end = ((row + 1) * self.row_size() as u64).min(end);
@@ -123,7 +130,7 @@ impl Contents {
                 bytes.resize(self.layout.row_length(row_end, row), 0);
                 self.replace_row(target, row, Bytes::from(bytes)).await?;
             }
-            self.filled_bytes = row_end;
+            self.extend_rows(row_end);
         }
         Ok(())
     }
@@ -147,6 +154,7 @@ impl Contents {
             }
         }
         self.filled_bytes = size_bytes;
+        self.drop_reservation();
         Ok(())
     }
 }

@@ -1,10 +1,9 @@
 //! The open segment, which receives new rows until it is sealed.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cairn_client::{BlobCommit, OnOutage};
+use cairn_client::BlobCommit;
 use cairn_codec::{Digest, row_digest};
 use cairn_proto::records::Segment;
 use tokio::time::Instant;
@@ -14,11 +13,8 @@ use super::row_map::{RowLocation, RowMap};
 use super::sharing::SharedPrefix;
 use super::{CommitTarget, Contents};
 use crate::filesystem::posix::FsError;
-use crate::filesystem::store::NewSegment;
+use crate::filesystem::store::{NewSegment, SegmentLayout};
 
-/// Maximum time that an open segment stays empty before it is replaced. A restarted node refuses segments that were
-/// placed on it before the restart.
-const EMPTY_SEGMENT_LIFETIME: Duration = Duration::from_secs(5);
 /// The most zeros that one commit stores in place of holes.
 const ZERO_FILL_LIMIT_BYTES: u64 = 1 << 30;
 
@@ -34,7 +30,7 @@ pub(crate) struct Checkpoint {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PartialRow {
     pub(super) row: u64,
-    length: usize,
+    pub(super) length: usize,
 }
 
 impl Contents {
@@ -44,14 +40,13 @@ impl Contents {
             self.layout = segment.layout();
         }
         self.take_segment();
-        self.segment = Some(segment);
-        self.begun = Instant::now();
+        (self.segment, self.begun, self.is_unplaced) = (Some(segment), Instant::now(), false);
     }
 
     /// Removes the open segment. Dropping it aborts it in the background, unless it was committed.
     pub(super) fn take_segment(&mut self) -> Option<Box<dyn NewSegment>> {
         (self.next_open_row, self.next_in_order, self.partial) = (0, None, None);
-        self.revisits_rows = false;
+        (self.revisits_rows, self.is_reserved) = (false, false);
         self.segment.take()
     }
 
@@ -78,25 +73,14 @@ impl Contents {
 
     async fn send_to(&mut self, target: &CommitTarget, row: u64, open_row: u64, bytes: Bytes) -> Result<(), FsError> {
         let (length, is_full) = (bytes.len(), bytes.len() == self.row_size());
-        let is_old = self.next_open_row == 0 && self.begun.elapsed() > EMPTY_SEGMENT_LIFETIME;
-        // A write that has a segment need not wait for an outage.
-        if self.segment.is_none() || (is_old && self.has_masters()) {
-            let request = Box::pin(target.begin_for_rows(&self.store, self.layout, target.only_appends));
-            let begun = if self.segment.is_some() { OnOutage::Fail.apply_to(request).await } else { request.await };
-            match begun {
-                // Dropping the old segment aborts it in the background.
-                Ok(segment) => self.segment = Some(segment),
-                Err(error) if self.segment.is_none() => return Err(error.into()),
-                // The nodes may still accept the old segment.
-                Err(error) => {
-                    tracing::debug!(key = %target.key, %error, "cannot open a fresh segment; using the existing one");
-                }
-            }
+        if (self.segment.is_none() || self.is_outdated())
+            && let Some(segment) =
+                self.request_segment(target, SegmentLayout::Exact(self.layout), target.only_appends).await?
+        {
+            // Dropping the old segment aborts it in the background.
+            (self.segment, self.is_unplaced) = (Some(segment), false);
         }
-        let segment = self.segment.as_mut().expect("a segment was opened above");
-        segment.make_room(bytes.len()).await?;
-        let first_writable = segment.first_writable_row();
-        self.partial.take_if(|partial| partial.row < first_writable);
+        let first_writable = self.make_room(length).await?;
         let open_row = if open_row < first_writable { self.allocate() } else { open_row };
         let adds_partial = !is_full && open_row >= self.next_open_row;
         if adds_partial {
@@ -112,35 +96,13 @@ impl Contents {
         Ok(())
     }
 
-    /// Returns true unless the nodes are known to have space for the data written so far and `more_bytes` after it.
-    pub(crate) async fn may_lack_space(&mut self, more_bytes: usize) -> Result<bool, FsError> {
-        let length = self.unsent_bytes(more_bytes);
-        let Some(segment) = &mut self.segment else { return Ok(true) };
-        // Each copy of an unfinished row uses space, so first renew the figures with the rows that were already sent.
-        if segment.may_lack_space(length).await {
-            segment.confirm_rows().await?;
-        }
-        Ok(segment.may_lack_space(length).await)
-    }
-
-    /// Returns the bytes of rows for which the nodes still need space after `more_bytes` are appended.
-    fn unsent_bytes(&self, more_bytes: usize) -> usize {
-        let (last, dirty) = (self.rows.rows().saturating_sub(1), self.buffers.dirty_count());
-        let full_rows = dirty - usize::from(self.buffers.is_dirty(last));
-        let sends_last = self.buffers.is_dirty(last) || (more_bytes > 0 && self.buffers.get(last).is_some());
-        // Files that buffer many rows must not all count on the same free space.
-        let others = if dirty > 1 { self.buffers.unsent_bytes_of_others() } else { 0 };
-        full_rows * self.row_size() + if sends_last { self.row_length(last) } else { 0 } + more_bytes + others
-    }
-
-    /// Fails if the nodes have no space for the data written so far. Waits for them only if they are nearly full.
-    pub(crate) async fn confirm_space(&mut self, target: &CommitTarget) -> Result<(), FsError> {
-        if !self.store.is_low_on_space() || !self.may_lack_space(0).await? {
-            return Ok(());
-        }
-        Box::pin(self.send_dirty_rows(target)).await?;
-        let Some(segment) = &mut self.segment else { return Ok(()) };
-        Ok(segment.confirm_rows().await?)
+    /// Prepares the open segment for a row of `length` bytes, and returns the first row that it accepts.
+    async fn make_room(&mut self, length: usize) -> Result<u64, FsError> {
+        let segment = self.segment.as_mut().ok_or(FsError::Unfinished)?;
+        segment.make_room(length).await?;
+        let first_writable = segment.first_writable_row();
+        self.partial.take_if(|partial| partial.row < first_writable);
+        Ok(first_writable)
     }
 
     /// Chooses a row of the open segment for a new file row. Reuses the partial row if the file no longer refers to it,
@@ -158,25 +120,6 @@ impl Contents {
         }
         let segment = self.segment.as_mut().ok_or(FsError::Unfinished)?;
         Ok(Some(segment.seal(commit).await?))
-    }
-
-    /// Continues in `successor` after a refused save. The sealed segment accepts no more rows, so its rows are copied.
-    pub(crate) async fn reopen_in(
-        &mut self,
-        target: &CommitTarget,
-        successor: Box<dyn NewSegment>,
-    ) -> Result<(), FsError> {
-        let sealed = self.take_segment();
-        self.adopt(successor);
-        let Some(mut sealed) = sealed else { return Ok(()) };
-        for run in self.rows.runs().to_vec() {
-            let RowLocation::Open { row: start } = run.place else { continue };
-            for (row, sealed_row) in (run.first..run.end()).zip(start..) {
-                let bytes = sealed.read_range(sealed_row, 0..self.row_length(row)).await?;
-                self.send_to(target, row, self.next_open_row, bytes).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Pads the open segment's partial row with zeros unless it is the last of `open_rows`. The extent still ends
@@ -205,13 +148,15 @@ impl Contents {
             let what = "the file has too many extents, and filling holes";
             return Err(FsError::TooLarge { what, length_bytes, limit_bytes: ZERO_FILL_LIMIT_BYTES });
         }
-        self.pad_partial_row(u64::MAX).await?;
+        if self.partial.is_some() {
+            self.make_room(self.row_size()).await?;
+            self.pad_partial_row(u64::MAX).await?;
+        }
         for row in ranges.into_iter().flatten() {
             let bytes = self.read_row_range(target, row, 0, self.row_length(row)).await?;
-            if self.is_hole(row) {
-                self.digest.add(&row_digest(row, &bytes));
-            }
+            let added = if self.is_hole(row) { row_digest(row, &bytes) } else { Digest::ZERO };
             self.send_to(target, row, self.next_open_row, bytes).await?;
+            self.digest.add(&added);
         }
         Ok(())
     }

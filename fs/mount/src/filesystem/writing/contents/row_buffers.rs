@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use cairn_codec::Digest;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::patches::Patches;
 use crate::filesystem::writing::row_budget::{RowBudget, RowMemory};
@@ -93,9 +92,8 @@ impl RowBuffers {
         dirty.map(|(row, buffered)| (*row, buffered.base)).collect()
     }
 
-    /// Returns an upper bound on the bytes that the mount's other files have yet to send.
-    pub(super) fn unsent_bytes_of_others(&self) -> usize {
-        self.memory.bytes_of_others().saturating_mul(LARGEST_EXPANSION)
+    pub(super) fn oldest_dirty(&self) -> Option<u64> {
+        self.dirty.first().map(|(_, row)| *row)
     }
 
     /// Reserves memory so that the patches of `row` can use `bytes`. Returns false if the file must first evict a row
@@ -146,11 +144,6 @@ impl RowBuffers {
         self.remove_if(rows, |_| true);
     }
 
-    /// Drops the buffer of `row`. Its memory stays reserved until the result is dropped.
-    pub(super) fn remove_for_sending(&mut self, row: u64) -> Option<OwnedSemaphorePermit> {
-        self.remove_if(row..row + 1, |_| true)
-    }
-
     pub(super) fn clear(&mut self) {
         self.remove(0..u64::MAX);
     }
@@ -164,17 +157,13 @@ impl RowBuffers {
         }
     }
 
-    fn remove_if(
-        &mut self,
-        rows: Range<u64>,
-        is_removed: impl Fn(&BufferedRow) -> bool,
-    ) -> Option<OwnedSemaphorePermit> {
+    fn remove_if(&mut self, rows: Range<u64>, is_removed: impl Fn(&BufferedRow) -> bool) {
         for (row, buffered) in self.rows.extract_if(rows, |_, buffered| is_removed(buffered)) {
             self.clean.remove(&(buffered.sequence, row));
             self.dirty.remove(&(buffered.sequence, row));
             self.charged_bytes -= buffered.charged_bytes();
         }
-        self.memory.split_off(self.charged_bytes)
+        self.memory.shrink_to(self.charged_bytes);
     }
 
     /// Returns the run of complete rows that contains `row`, if that is complete.
@@ -188,8 +177,11 @@ impl RowBuffers {
     /// incomplete row at the end of a run is probably still being written, so it does not count as next in order.
     pub(super) fn victim(&self, next_in_order: Option<u64>) -> Option<u64> {
         let is_passed = |row: &u64| self.is_complete(*row) || (self.is_dirty(*row) && self.is_dirty(row + 1));
-        let oldest = |rows: &BTreeSet<(u64, u64)>| rows.first().map(|(_, row)| *row);
-        oldest(&self.clean).or_else(|| next_in_order.filter(is_passed)).or_else(|| oldest(&self.dirty))
+        self.clean
+            .first()
+            .map(|(_, row)| *row)
+            .or_else(|| next_in_order.filter(is_passed))
+            .or_else(|| self.oldest_dirty())
     }
 
     fn is_complete(&self, row: u64) -> bool {

@@ -26,6 +26,14 @@ impl SharedPrefix {
         self.end_bytes
     }
 
+    /// Returns the shared bytes outside holes.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        let Some(layout) = self.blob.layout() else { return 0 };
+        let row_size = layout.row_size_bytes() as u64;
+        let length = |rows: Range<u64>| (rows.end * row_size).min(self.end_bytes) - rows.start * row_size;
+        self.rows.data_in(0..layout.row_count(self.end_bytes)).map(length).sum()
+    }
+
     /// Computes the digest of the shared rows. Reads them unless they are all the data of the blob.
     async fn digest(&self) -> Result<Digest, FsError> {
         let Some(layout) = self.blob.layout().filter(|_| self.blob.next_data(self.end_bytes).is_some()) else {

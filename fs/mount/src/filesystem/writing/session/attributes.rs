@@ -7,7 +7,8 @@ use cairn_proto::records::{
 
 use super::SessionState;
 use crate::filesystem::posix::{
-    AttributeChange, FsError, next_change_time, while_caller_waits, with_current_mtime, without_privileges,
+    AttributeChange, FsError, PERMISSION_BITS, next_change_time, while_caller_waits, with_current_mtime,
+    without_privileges,
 };
 
 /// The maximum number of attempts to send an attribute change. An attempt fails if another client commits during it.
@@ -28,7 +29,7 @@ impl SessionState {
         self.check()?;
         let is_appending = self.target.only_appends && !self.is_displaced;
         let may_wait = self.is_dirty && !is_appending;
-        let is_sent = self.committed.is_some() && !self.is_unlinked && (!may_wait || self.is_foreign_access(change));
+        let is_sent = self.committed.is_some() && !self.is_unlinked() && (!may_wait || self.is_foreign_access(change));
         let sent = match self.stored.filter(|_| is_sent) {
             Some(stored) => match self.send_attributes(stored, change).await {
                 // The commit decides what happens to a file that another client has replaced or deleted.
@@ -45,9 +46,30 @@ impl SessionState {
         } else {
             self.own_attributes = self.own_attributes.with(change.mask());
             self.attributes = change.apply_to(self.attributes);
+            self.saves.note_change();
             self.changed = next_change_time(self.stored_changed);
         }
         self.commits_if_empty = true;
+        Ok(())
+    }
+
+    /// Takes from the stored file the permissions that an uncommitted `chmod` has removed, so that a crash does not bring
+    /// them back. Added permissions wait for the commit, because they are meant for the new contents.
+    pub(crate) async fn restrict_stored_mode(&mut self) -> Result<(), FsError> {
+        let sets_mode = self.own_attributes.without(AttributeMask::MODE) != self.own_attributes;
+        let Some(stored) = self.stored.filter(|_| sets_mode && !self.is_unlinked() && !self.is_displaced) else {
+            return Ok(());
+        };
+        let (old, kept) = (stored.attributes.mode & PERMISSION_BITS, self.attributes.mode);
+        if old & kept == old {
+            return Ok(());
+        }
+        let change = AttributeChange { mode: Some(old & kept), ..AttributeChange::default() };
+        match self.send_attributes(stored, &change).await {
+            Ok(new) => self.adopt_attributes(&new),
+            Err(error) if error.is_temporary() => return Err(error),
+            Err(error) => tracing::info!(key = %self.target.key, %error, "a new mode waits for the commit"),
+        }
         Ok(())
     }
 
@@ -92,6 +114,7 @@ impl SessionState {
         let merge = self.stored.map(|stored| AttributeMerge::new(stored.file, self.own_attributes, base));
         let mut attributes = user_attributes.map_or_default(CommitAttributes::from);
         (attributes.merge, attributes.replaces_unfinished) = (merge, self.saves.version());
+        (attributes.was_accepted, attributes.stays_open) = (true, self.stays_open());
         attributes
     }
 
@@ -119,6 +142,7 @@ impl SessionState {
         debug_assert!(!self.is_clean(), "a clean session would lose the attributes");
         let base = self.user_attributes.take().map_or(old, |pending| pending.base);
         self.user_attributes = Some(PendingUserAttributes { base, new });
+        self.saves.note_change();
         self.changed = next_change_time(self.stored_changed);
         self.commits_if_empty = true;
     }

@@ -13,6 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::losses::ChangeKind;
+use super::phase::Event;
 use super::recodings::{REBASE_LIMIT, Rebase};
 use super::saves::Saves;
 use super::{SessionState, WriteSession};
@@ -28,19 +29,23 @@ impl WriteSession {
     /// Opens a segment without holding the session's lock. The session uses it unless it is filling another one.
     pub(crate) async fn renew_segment(&self) -> Result<(), FsError> {
         let state = self.lock().await;
-        let (store, target, layout) = (Arc::clone(&state.store), state.target.clone(), state.contents.layout());
+        if state.contents.needs_its_segment() {
+            return Ok(());
+        }
+        let (store, target, layout) =
+            (Arc::clone(&state.store), state.target.clone(), state.contents.preferred_layout());
+        let before = state.contents.layout();
         drop(state);
-        let segment = target.begin(&store, Some(layout), target.only_appends).await?;
+        let begun = match target.begin(&store, layout, target.only_appends).await {
+            Err(error) if !matches!(error, ClientError::NoSpace { .. }) => return Err(error.into()),
+            begun => begun.map_err(FsError::from),
+        };
         let mut state = self.lock().await;
-        let is_same = state.contents.layout() == layout && state.target.precondition == target.precondition;
+        let is_same = state.contents.layout() == before && state.target.precondition == target.precondition;
         // The first transaction of an exclusive create may hold its name.
-        if is_same
-            && state.check().is_ok()
-            && !self.has_ended()
-            && !state.reserves_key()
-            && !state.contents.has_sent_rows()
-        {
-            state.contents.adopt(segment);
+        let is_free = !state.reserves_key() && !state.contents.needs_its_segment();
+        if is_same && is_free && state.check().is_ok() && !self.has_ended() {
+            state.contents.offer(begun)?;
         }
         Ok(())
     }
@@ -55,14 +60,18 @@ impl SessionState {
     /// Commits uncommitted changes, even if the file is empty.
     pub(crate) async fn sync(&mut self) -> Result<(), FsError> {
         self.commits_if_empty = true;
-        self.commit(0).await
+        self.mark_finished();
+        self.commit(0).await?;
+        self.release_from_queues(false).await;
+        Ok(())
     }
 
     /// Commits the file if it has uncommitted changes and is not unlinked. `killed_by` is the signal that is killing
     /// the closing process, or 0.
     ///
     /// On success, the data is durable on its nodes and the key is durable on a majority of masters.
-    /// A failure would discard the data, so the commit waits for an outage even if its caller does not.
+    /// A failure would discard the data, so the commit waits for an outage even if its caller does not. Only a lack of
+    /// space leaves the session intact.
     pub(crate) async fn commit(&mut self, killed_by: u32) -> Result<(), FsError> {
         OnOutage::Wait.apply_to(self.commit_for_caller(killed_by)).await
     }
@@ -70,9 +79,11 @@ impl SessionState {
     /// Works like [`Self::commit`], for changes that only the current call has made. Waits no longer than that call.
     pub(crate) async fn commit_for_caller(&mut self, killed_by: u32) -> Result<(), FsError> {
         self.check()?;
-        if self.is_unlinked || !self.is_dirty {
+        if self.is_unlinked() || !self.is_dirty {
             return Ok(());
         }
+        self.resume().await?;
+        self.check_replacement()?;
         self.is_changing = true;
         self.pending.are_acknowledged = true;
         // A commit that can be postponed keeps the layout, because it must be able to return to its buffered rows.
@@ -81,9 +92,58 @@ impl SessionState {
         } else {
             self.contents.adapt_to_overwrite(&self.target).await;
         }
-        let attempt = self.try_commit(killed_by).await;
-        let committed = self.resolve_conflicts(attempt, killed_by).await;
-        self.finish_operation(committed).await
+        self.commit_unless_postponed(killed_by, FsError::is_no_space).await
+    }
+
+    /// Commits the file, in a new client session if necessary. An error that `postpones` the commit leaves the session
+    /// intact if the mount can still store all changes.
+    async fn commit_unless_postponed(
+        &mut self,
+        killed_by: u32,
+        postpones: fn(&FsError) -> bool,
+    ) -> Result<(), FsError> {
+        loop {
+            let (checkpoint, base) = (self.contents.checkpoint(), self.committed);
+            self.is_changing = true;
+            let attempt = self.try_commit(killed_by).await;
+            let Err(error) = self.resolve_conflicts(attempt, killed_by).await else {
+                return self.finish_operation(Ok(())).await;
+            };
+            let resumes = self.may_resume_after(&error).await;
+            let is_kept = resumes
+                || (error.is_no_space() && self.contents.is_intact().await)
+                || (postpones(&error) && self.roll_back(checkpoint, base));
+            if !is_kept {
+                return self.finish_operation(Err(error)).await;
+            }
+            (self.is_changing, self.pending.refused) = (false, None);
+            if !resumes {
+                return Err(error);
+            }
+            self.resume().await?;
+        }
+    }
+
+    /// Commits the file after its last writer has left. Returns false if that must be repeated once there is space.
+    pub(crate) async fn commit_at_end(&mut self, session: &WriteSession) -> Result<bool, FsError> {
+        self.mark_finished();
+        if let Err(refusal) = self.check_replacement() {
+            // The only writer has seen the refusal, and knows that it has no file.
+            self.pending.are_acknowledged &= !session.has_had_one_handle();
+            Box::pin(self.give_up_replacement(refusal)).await;
+            return Ok(true);
+        }
+        match self.commit(0).await {
+            Ok(()) => self.life.apply(Event::Use),
+            Err(error) if self.check().is_err() => return Err(error),
+            Err(error) if session.has_ended() => return Err(Box::pin(self.save_and_fail(error)).await),
+            Err(_) => {
+                self.life.apply(Event::LackSpace);
+                self.pending.is_late = true;
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Makes one attempt to commit. After a refusal the contents are as before.
@@ -127,7 +187,7 @@ impl SessionState {
                     () = &mut give_up => return Err(file_is_waiting()),
                 };
                 // The writer may have been sent a timeout in the meantime.
-                self.failure.get().cloned().map_or(Ok(()), Err)?;
+                self.life.check()?;
                 match rebase {
                     Rebase::Done => {
                         rebases += 1;
@@ -225,9 +285,10 @@ impl SessionState {
         if commit.precondition != Precondition::None {
             return send(commit.precondition, anchor).await;
         }
-        let last = self.last_write.lock().clone();
+        let (mut last, is_always_late) = (self.last_write.lock().clone(), self.pending.is_late);
+        last.seen.take_if(|_| is_always_late);
         let check_on_time = || {
-            let is_late = store.had_outage_since(last.at);
+            let is_late = is_always_late || store.had_outage_since(last.at);
             if is_late { Err(ClientError::KeyChanged { key: commit.key.to_string() }) } else { Ok(()) }
         };
         if self.stored.is_some() && last.key != commit.key {
@@ -255,7 +316,7 @@ impl SessionState {
     /// Returns the file's entry in the store, and whether the session committed everything and only appended. Returns
     /// `None` if the file is unlinked or not in the store.
     pub(crate) fn final_entry(&self) -> Option<(KeyEntry, bool)> {
-        let entry = self.stored.filter(|_| !self.is_unlinked)?;
+        let entry = self.stored.filter(|_| !self.is_unlinked())?;
         Some((entry, self.is_clean() && !self.has_overwritten))
     }
 
@@ -263,9 +324,10 @@ impl SessionState {
     /// last commit.
     pub(crate) async fn release_buffers(&mut self) {
         Box::pin(self.release_unfinished()).await;
+        self.release_from_queues(true).await;
         self.claim.release();
         self.reservation = None;
-        if self.failure.get().is_some() || self.is_dirty {
+        if self.life.check().is_err() || self.is_dirty {
             self.contents.abandon().await;
         } else {
             self.contents.abort_segment().await;
@@ -275,10 +337,10 @@ impl SessionState {
 
     /// Returns true if the contents are identical to the last commit.
     pub(crate) fn is_clean(&self) -> bool {
-        self.check().is_ok() && !self.is_dirty && !self.is_unlinked && self.committed.is_some()
+        self.check().is_ok() && !self.is_dirty && !self.is_unlinked() && self.committed.is_some()
     }
 
-    /// Opens a segment for the next writes, so that errors such as a full cluster are reported at open. `layout`
+    /// Opens a segment for the next writes, so that errors such as missing nodes are reported at open. `layout`
     /// applies only if the file has no data yet. If `is_compared`, the open has checked for a newer version, so a
     /// conflict arose during the open and is left to the commit.
     pub(crate) async fn open_segment(
@@ -287,11 +349,12 @@ impl SessionState {
         mode: OpenMode,
         is_compared: bool,
     ) -> Result<(), FsError> {
-        if !self.contents.has_segment() && !self.is_unlinked {
-            let layout = self.contents.fixed_layout().or(layout);
+        if !self.contents.has_segment() && !self.is_unlinked() {
+            let layout = self.contents.next_layout(layout);
             let accepts_any_version = mode.truncates || ((mode.appends || is_compared) && self.target.only_appends);
             let begun = self.target.begin(&self.store, layout, accepts_any_version);
-            self.contents.adopt(while_caller_waits(begun).await?);
+            let begun = while_caller_waits(begun).await;
+            self.contents.offer(begun)?;
         }
         Ok(())
     }
@@ -326,14 +389,14 @@ impl SessionState {
 
     /// Marks the file as unlinked. It is never committed again, and later writes do not require the key to exist.
     pub(crate) fn mark_unlinked(&mut self) {
-        self.is_unlinked = true;
+        self.life.apply(Event::Unlink);
         self.reservation = None;
         self.target.precondition = Precondition::None;
     }
 
     /// Returns true if the file has been unlinked.
-    pub(crate) const fn is_unlinked(&self) -> bool {
-        self.is_unlinked
+    pub(crate) fn is_unlinked(&self) -> bool {
+        !self.life.has_name()
     }
 
     /// Returns true if the key exists in the store, so that a rename or deletion must be sent there.
@@ -363,7 +426,7 @@ impl SessionState {
 
     /// Fails the flush of an empty lock file whose name is no longer reserved. Sends no request.
     pub(crate) async fn confirm_reservation(&mut self) -> Result<(), FsError> {
-        self.check()?;
+        self.resume().await?;
         let Some(reservation) = &self.reservation else { return Ok(()) };
         let confirmed = reservation.check_alive();
         self.finish_operation(confirmed.map_err(Into::into)).await
@@ -372,15 +435,9 @@ impl SessionState {
     /// Commits a file that has a name and uncommitted changes. A temporary error leaves the session intact if all
     /// changes are still in memory.
     pub(crate) async fn commit_or_postpone(&mut self) -> Result<(), FsError> {
-        self.check()?;
-        let (checkpoint, base) = (self.contents.checkpoint(), self.committed);
-        self.is_changing = true;
-        let attempt = self.try_commit(0).await;
-        let committed = self.resolve_conflicts(attempt, 0).await;
-        if committed.as_ref().is_err_and(FsError::is_temporary) && self.roll_back(checkpoint, base) {
-            return committed;
-        }
-        self.finish_operation(committed).await
+        self.resume().await?;
+        self.check_replacement()?;
+        self.commit_unless_postponed(0, FsError::is_temporary).await
     }
 
     /// Finishes a failed commit by returning to `checkpoint`, which was taken on the blob `base`. Returns false if that

@@ -8,8 +8,8 @@ use cairn_proto::records::{AttributeMask, Attributes, DELIMITER, Key};
 use super::losses::ChangeKind;
 use super::{ContentChange, SessionState};
 use crate::filesystem::posix::{FsError, without_privileges};
-use crate::filesystem::store::{Blob, REPLACE_RIGHTS, Store};
-use crate::filesystem::writing::contents::{CommitTarget, Contents};
+use crate::filesystem::store::{Blob, REPLACE_RIGHTS, SegmentLayout, Store};
+use crate::filesystem::writing::contents::CommitTarget;
 use crate::filesystem::writing::payload::Payload;
 
 /// The maximum number of times that one commit reapplies its appends. Each conflict means that another writer has
@@ -36,7 +36,7 @@ impl SessionState {
                 break;
             }
             // The writer may have been sent a timeout in the meantime.
-            self.failure.get().cloned().map_or(Ok(()), Err)?;
+            self.life.check()?;
             if self.pending.kind == ChangeKind::Truncation {
                 Box::pin(self.reapply_truncation()).await?;
             } else {
@@ -77,18 +77,27 @@ impl SessionState {
     /// regular file, they go to a successor. With `needs_own_file`, they only follow other appends to the session's file:
     /// any other contents may be the result of a killed job's second run.
     async fn reapply_appends(&mut self, needs_own_file: bool) -> Result<(), FsError> {
-        let current = self.target.open(&self.store).await?.filter(|_| !self.is_unlinked);
+        let current = self.target.open(&self.store).await?.filter(|_| !self.is_unlinked());
         let current = match current.filter(|blob| blob.entry().attributes.is_regular()) {
             current if needs_own_file => {
                 current.filter(|blob| self.stored.is_some_and(|own| blob.entry().begins_with(&own)))
             }
-            None if !self.is_unlinked => Box::pin(self.open_successor()).await?,
+            None if !self.is_unlinked() => Box::pin(self.open_successor()).await?,
             current => current,
         };
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
-        let from = self.unchanged_bytes;
-        let mut old = self.reset_to_blob(blob);
-        self.contents.append_from(&self.target, &mut old, from).await
+        // The old contents stay in use unless the copy succeeds.
+        let mut moved = self.contents.with_blob(Arc::clone(&blob));
+        moved.append_from(&self.target_on(&*blob), &mut self.contents, self.unchanged_bytes).await?;
+        self.reset_to_blob(blob);
+        self.contents = moved;
+        Ok(())
+    }
+
+    /// Returns the target for appends to `blob`.
+    fn target_on(&self, blob: &dyn Blob) -> CommitTarget {
+        let (anchor, precondition) = (Some(Anchor::File(blob.entry().file)), Precondition::Blob(blob.entry().blob));
+        CommitTarget { key: self.target.key.clone(), anchor, precondition, only_appends: true }
     }
 
     /// Empties the current version of the file, and appends the bytes that were appended since the truncation. Fails if
@@ -97,12 +106,12 @@ impl SessionState {
         let current = self.target.open(&self.store).await?.filter(|_| !self.is_late());
         let current = current.filter(|blob| self.stored.is_some_and(|stored| stored.file == blob.entry().file));
         let blob = current.ok_or_else(|| FsError::Replaced { key: self.target.key.to_string() })?;
-        let mut old = self.reset_to_blob(blob);
+        let mut emptied = self.contents.new_empty();
+        emptied.append_from(&self.target_on(&*blob), &mut self.contents, 0).await?;
+        self.reset_to_blob(blob);
         self.note_change(0);
-        self.pending.kind = ChangeKind::Truncation;
-        self.contents = old.new_empty();
-        let target = CommitTarget { only_appends: true, ..self.target.clone() };
-        self.contents.append_from(&target, &mut old, 0).await
+        (self.pending.kind, self.contents) = (ChangeKind::Truncation, emptied);
+        Ok(())
     }
 
     /// Continues with the current version of the file, unless the session has uncommitted changes.
@@ -116,8 +125,8 @@ impl SessionState {
         Ok(())
     }
 
-    /// Replaces the contents with those of `blob`, which becomes the last commit. Returns the old contents.
-    pub(super) fn reset_to_blob(&mut self, blob: Arc<dyn Blob>) -> Contents {
+    /// Replaces the contents with those of `blob`, which becomes the last commit.
+    pub(super) fn reset_to_blob(&mut self, blob: Arc<dyn Blob>) {
         let entry = blob.entry();
         let kept = self.stored.filter(|old| self.committed == Some(old.blob) && entry.begins_with(old));
         self.add_change(ContentChange {
@@ -133,20 +142,19 @@ impl SessionState {
         self.unchanged_bytes = entry.size_bytes;
         self.moves.all += 1;
         self.moves.shortening += u64::from(kept.is_none() && entry.size_bytes < self.contents.size_bytes());
-        let contents = self.contents.with_blob(blob);
-        std::mem::replace(&mut self.contents, contents)
+        self.contents = self.contents.with_blob(blob);
     }
 
     /// Continues with `blob`, followed by the uncommitted appends, which must be the only changes. If they cannot be
     /// copied, the session keeps its version.
     pub(crate) async fn move_to(&mut self, blob: Arc<dyn Blob>) -> Result<(), FsError> {
-        let (entry, mut moved) = (blob.entry(), self.contents.with_blob(Arc::clone(&blob)));
+        let mut moved = self.contents.with_blob(Arc::clone(&blob));
         if self.contents.size_bytes() > self.unchanged_bytes {
-            let (anchor, precondition) = (Some(Anchor::File(entry.file)), Precondition::Blob(entry.blob));
-            let target = CommitTarget { anchor, precondition, ..self.target.clone() };
+            let target = self.target_on(&*blob);
             // A failed eviction fails the session, so the step that an outage refuses comes first.
             if !self.contents.has_segment() {
-                self.contents.adopt(target.begin(&self.store, Some(self.contents.layout()), true).await?);
+                let layout = SegmentLayout::Exact(self.contents.layout());
+                self.contents.adopt(target.begin(&self.store, layout, true).await?);
             }
             self.evict_rows(usize::MAX).await?;
             moved.append_from(&target, &mut self.contents, self.unchanged_bytes).await?;
@@ -161,10 +169,10 @@ impl SessionState {
     /// Commits a new file, so that it has one number on all mounts. Never replaces a file that another client has
     /// created in the meantime: an empty session continues with that file, and appends are reapplied on it.
     pub(crate) async fn establish(&mut self) -> Result<(), FsError> {
-        if self.stored.is_some() || self.is_unlinked {
+        if self.stored.is_some() || self.is_unlinked() {
             return Ok(());
         }
-        self.check()?;
+        self.resume().await?;
         if self.contents.size_bytes() == 0 && self.target.precondition != Precondition::Absent {
             (self.target.precondition, self.is_changing) = (Precondition::Absent, true);
             let created = OnOutage::Wait.apply_to(self.create_or_join()).await;
@@ -198,7 +206,7 @@ impl SessionState {
     /// Continues with the current version of the file, unless there are uncommitted changes. Returns false if the file
     /// is deleted. The session can then never commit.
     pub(crate) async fn follow_key(&mut self) -> Result<bool, FsError> {
-        let Some(stored) = self.stored.filter(|_| self.check().is_ok() && !self.is_unlinked) else { return Ok(true) };
+        let Some(stored) = self.stored.filter(|_| self.check().is_ok() && !self.is_unlinked()) else { return Ok(true) };
         if self.store.follow_key(&self.target.key, Anchor::File(stored.file)).await?.exists {
             return self.reload().await.map(|()| true);
         }

@@ -10,10 +10,19 @@ use cairn_proto::Origin;
 
 use super::limits::PlannedSize;
 use super::losses::ChangeKind;
+use super::phase::Event;
+use super::queueing::Completeness;
 use super::{ContentChange, SessionState};
 use crate::filesystem::posix::{FsError, calling_thread, check_caller};
 use crate::filesystem::store::{Blob, NewSegment, REPLACE_RIGHTS};
 use crate::filesystem::writing::payload::Payload;
+
+/// The way in which a program has passed data to the kernel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WriteSource {
+    Call { drops_privileges: bool },
+    Mapping,
+}
 
 impl SessionState {
     /// Writes `data` at `offset`, or appends it if `offset` is `None`. A failed session returns its first error.
@@ -23,29 +32,38 @@ impl SessionState {
         data: &Payload,
         drops_privileges: bool,
     ) -> Result<(), FsError> {
+        self.write_from(WriteSource::Call { drops_privileges }, offset, data).await
+    }
+
+    /// Writes pages that a program has changed in a mapping. It cannot be told that they do not fit, so they wait in
+    /// memory for space on the nodes, and a refusal is a lost write.
+    pub(crate) async fn write_mapped(&mut self, offset: u64, data: &Payload) -> Result<(), FsError> {
+        let written = self.write_from(WriteSource::Mapping, Some(offset), data).await;
+        if let Some(error) = written.as_ref().err().filter(|_| self.check().is_ok() && !self.is_unlinked()) {
+            self.store.report_lost_write(&self.target.key, format!("a change in a mapping was refused: {error}"));
+        }
+        written
+    }
+
+    async fn write_from(&mut self, source: WriteSource, offset: Option<u64>, data: &Payload) -> Result<(), FsError> {
         self.check()?;
         if data.is_empty() {
             return Ok(());
         }
-        let is_appending = self.is_appending() && offset.is_none();
-        if is_appending {
-            self.commit_before_nodes_fill(data.len()).await?;
-        }
         let only_appends = self.target.only_appends && offset.is_none();
-        let keeps_kind = is_appending || (self.pending.kind == ChangeKind::Truncation && offset.is_none());
+        let keeps_kind = offset.is_none() && (self.is_appending() || self.pending.kind == ChangeKind::Truncation);
         let kind = if keeps_kind { self.pending.kind } else { ChangeKind::Other };
         let offset = offset.unwrap_or_else(|| self.contents.size_bytes());
         let end = offset.saturating_add(data.len() as u64);
-        self.contents.check_size(end)?;
-        self.contents.check_hole(offset)?;
+        self.note_refusal(self.contents.check_size(end).and_then(|()| self.contents.check_hole(offset)))?;
         self.check_may_replace().await?;
         let size = if only_appends {
             PlannedSize::Appended(end)
         } else {
             PlannedSize::Stored(self.contents.stored_bytes_after_write(offset, end))
         };
-        self.admit(size).await?;
-        if drops_privileges {
+        self.admit(size, (source != WriteSource::Mapping).then_some(offset..end)).await?;
+        if source == (WriteSource::Call { drops_privileges: true }) {
             self.drop_privileges();
         }
         self.note_change(offset);
@@ -54,9 +72,21 @@ impl SessionState {
         let written = match self.contents.write_payload(&self.target, offset, data).await {
             // The last row of the last commit could not be read, so nothing was written yet.
             Err(FsError::Replaced { .. }) if only_appends => self.append_on_current_version(data).await,
+            Err(error) if self.may_resume_after(&error).await => Box::pin(self.write_again(offset, data)).await,
             written => written,
         };
-        self.end_change(written).await
+        self.end_change(written.is_ok());
+        let written = self.note_refusal(written);
+        self.finish_change(written).await
+    }
+
+    /// Repeats a write that the end of the client session has interrupted.
+    async fn write_again(&mut self, offset: u64, data: &Payload) -> Result<(), FsError> {
+        self.is_changing = false;
+        self.resume().await?;
+        self.admit_rows(offset..offset + data.len() as u64, true).await?;
+        self.is_changing = true;
+        self.contents.write_payload(&self.target, offset, data).await
     }
 
     /// Copies the start of `range` of `blob` to the same offset by sharing its rows, and returns the number of bytes.
@@ -71,31 +101,36 @@ impl SessionState {
         let Some(prefix) = self.contents.plan_share(blob, &range) else { return Ok(None) };
         let length = prefix.end_bytes() - range.start;
         self.check_may_replace().await?;
+        self.admit(PlannedSize::Stored(prefix.stored_bytes()), None).await?;
         if drops_privileges {
             self.drop_privileges();
         }
         self.note_change(range.start);
         self.begin_change();
         self.contents.share(prefix).await;
-        self.end_change(Ok(())).await?;
+        self.end_change(true);
+        self.finish_operation(Ok(())).await?;
         Ok(Some(length))
     }
 
     /// Changes the file size. Afterwards a flush commits the file even if it is empty.
     pub(crate) async fn resize(&mut self, size_bytes: u64) -> Result<(), FsError> {
         self.check()?;
-        self.contents.check_size(size_bytes)?;
+        self.note_refusal(self.contents.check_size(size_bytes))?;
         self.record_write();
         if size_bytes != self.contents.size_bytes() {
             self.check_may_replace().await?;
-            self.admit(PlannedSize::Stored(self.contents.bytes_to_store(size_bytes).min(size_bytes))).await?;
+            let size = PlannedSize::Stored(self.contents.bytes_to_store(size_bytes).min(size_bytes));
+            let zeros = (size_bytes > self.contents.size_bytes()).then(|| self.contents.zeros_to_store(size_bytes));
+            OnOutage::Wait.apply_to(Box::pin(self.admit(size, zeros.filter(|zeros| !zeros.is_empty())))).await?;
         }
         // Computing the digest reads rows back. Do that first, so that a timeout leaves the file unchanged.
         let is_cut = (1..self.contents.size_bytes()).contains(&size_bytes);
         let digest =
             if is_cut { self.contents.digest_after_truncation(&self.target, size_bytes).await? } else { Digest::ZERO };
         check_caller()?;
-        self.commits_if_empty = true;
+        // A program that sets the length after a refusal has chosen what to keep.
+        (self.commits_if_empty, self.completeness.interruption) = (true, None);
         if size_bytes == self.contents.size_bytes() {
             return Ok(());
         }
@@ -105,7 +140,8 @@ impl SessionState {
         let resized = self.contents.resize(&self.target, size_bytes, digest);
         // A truncation by name has a deadline, but its failure here would discard the data of open writers.
         let resized = OnOutage::Wait.apply_to(resized).await;
-        self.end_change(resized).await
+        self.end_change(resized.is_ok());
+        self.finish_operation(resized).await
     }
 
     /// Turns `range` into zeros without changing the size. Rows that then hold only zeros become a hole.
@@ -115,12 +151,13 @@ impl SessionState {
         // Planning reads rows back. Do that first, so that a timeout leaves the file unchanged.
         let Some(punch) = self.contents.plan_punch(&self.target, range.clone()).await? else { return Ok(()) };
         let stored_bytes = self.contents.bytes_to_store(self.contents.size_bytes());
-        self.admit(PlannedSize::Stored(stored_bytes.saturating_sub(range.end - range.start))).await?;
+        self.admit(PlannedSize::Stored(stored_bytes.saturating_sub(range.end - range.start)), None).await?;
         check_caller()?;
         self.note_change(range.start);
         self.begin_change();
         let punched = self.contents.punch(&self.target, punch).await;
-        self.end_change(punched).await
+        self.end_change(punched.is_ok());
+        self.finish_operation(punched).await
     }
 
     /// Returns the part of the file's size that is in holes, or 0 if the session has failed.
@@ -139,7 +176,8 @@ impl SessionState {
         self.check()?;
         self.begin_change();
         let filled = self.contents.zero_fill_to_size(&self.target).await;
-        self.end_change(filled).await
+        self.end_change(filled.is_ok());
+        self.finish_operation(filled).await
     }
 
     /// Fails if a file of `size_bytes` would have too large a hole to be committed without further writes.
@@ -159,6 +197,7 @@ impl SessionState {
     /// receives the handle.
     pub(crate) fn truncate_at_open(&mut self) {
         self.record_write();
+        self.completeness = Completeness { awaits_close: true, interruption: None };
         self.target.only_appends = false;
         if self.contents.size_bytes() > 0 || self.committed.is_some() {
             // An open with `O_TRUNC` replaces whichever version the key has at commit time.
@@ -195,7 +234,7 @@ impl SessionState {
     /// Discards uncommitted data and fails the session because `signal` killed the writer.
     pub(crate) async fn abort_killed_writer(&mut self, signal: u32) -> Result<(), FsError> {
         self.check()?;
-        if self.is_unlinked || !self.is_dirty {
+        if self.is_unlinked() || !self.is_dirty {
             return Ok(());
         }
         Err(self.fail(FsError::WriterKilled { signal }).await)
@@ -206,17 +245,26 @@ impl SessionState {
         if let Err(error) = self.check() {
             return Err(self.fail(error).await);
         }
+        self.resume().await?;
         // The data does not change, but an interrupted eviction would still leave the state unusable.
         self.is_changing = true;
-        let shed = OnOutage::Wait.apply_to(self.contents.evict_rows(&self.target, count)).await;
-        self.finish_operation(shed).await
+        let (contents, target) = (&mut self.contents, &self.target);
+        let shed = OnOutage::Wait.apply_to(async {
+            contents.prepare_sending(target).await?;
+            contents.evict_rows(target, count).await
+        });
+        match shed.await {
+            Err(error) if self.may_resume_after(&error).await => {
+                self.is_changing = false;
+                Box::pin(self.evict_rows(count)).await
+            }
+            shed => self.finish_change(shed).await,
+        }
     }
 
     /// Returns the session's first error, if it has failed.
     pub(crate) fn check(&self) -> Result<(), FsError> {
-        if let Some(failure) = self.failure.get() {
-            return Err(failure.clone());
-        }
+        self.life.check()?;
         if self.is_changing { Err(FsError::Unfinished) } else { Ok(()) }
     }
 
@@ -253,6 +301,7 @@ impl SessionState {
 
     pub(super) fn begin_change(&mut self) {
         self.is_changing = true;
+        self.bind_to_client_session();
         self.mark_dirty();
     }
 
@@ -268,18 +317,19 @@ impl SessionState {
         self.last_writer = calling_thread().or(self.last_writer);
     }
 
-    async fn end_change(&mut self, result: Result<(), FsError>) -> Result<(), FsError> {
+    fn end_change(&mut self, is_accepted: bool) {
         self.touch();
-        let admitted = async {
-            result?;
-            // An append was admitted before it was applied.
-            if !self.is_appending() {
-                self.check_limits().await?;
-            }
-            self.contents.confirm_space(&self.target).await
-        };
-        let result = admitted.await;
-        self.pending.are_acknowledged |= result.is_ok();
+        if is_accepted {
+            (self.pending.are_acknowledged, self.completeness.interruption) = (true, None);
+        }
+    }
+
+    /// Works like [`Self::finish_operation`], for one that keeps the earlier bytes if it lacks space.
+    pub(super) async fn finish_change(&mut self, result: Result<(), FsError>) -> Result<(), FsError> {
+        if result.as_ref().is_err_and(FsError::is_refusal) && self.contents.is_intact().await {
+            (self.is_changing, self.pending.refused) = (false, None);
+            return result;
+        }
         self.finish_operation(result).await
     }
 
@@ -304,10 +354,10 @@ impl SessionState {
             }
             other => other,
         };
-        let first = self.failure.get_or_init(|| error).clone();
+        self.life.apply(Event::Fail(error));
         self.reservation = None;
         self.contents.abandon().await;
-        first
+        self.life.check().expect_err("the session has failed")
     }
 }
 

@@ -12,7 +12,7 @@ use crate::filesystem::posix::FsError;
 impl SessionState {
     /// Returns true if the file has a name, and bytes that its last commit may lack.
     pub(crate) fn has_uncommitted_data(&self) -> bool {
-        self.check().is_ok() && self.is_dirty && !self.is_unlinked && self.contents.size_bytes() > 0
+        self.check().is_ok() && self.is_dirty && !self.is_unlinked() && self.contents.size_bytes() > 0
     }
 
     pub(crate) const fn last_writer(&self) -> Option<u32> {
@@ -25,8 +25,9 @@ impl SessionState {
     }
 
     /// Commits the file, unless `give_up` completes before the nodes have its data. After a failure, the handles keep
-    /// working if all changes are still in memory.
+    /// working if the mount can still store all changes.
     pub(crate) async fn commit_before_deletion(&mut self, give_up: BoxFuture<'_, ()>) -> Result<(), FsError> {
+        self.resume().await?;
         let (checkpoint, base) = (self.contents.checkpoint(), self.committed);
         self.is_changing = true;
         let commit = async {
@@ -38,7 +39,7 @@ impl SessionState {
         if committed.is_err() && self.roll_back(checkpoint, base) {
             return committed;
         }
-        self.finish_operation(committed).await
+        self.finish_change(committed).await
     }
 
     /// Writes a loss record. A file that was never committed first gets an empty version, so that the history has its

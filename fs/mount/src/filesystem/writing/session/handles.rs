@@ -1,17 +1,19 @@
 //! The writable handles of a session, which decide when it ends.
 
 use super::WriteSession;
+use super::phase::Event;
 use crate::filesystem::posix::{FsError, OpenMode};
 
-/// Counts the open handles of a write session, and the callers that will repeat an open after ESTALE.
+/// Counts the open handles of a write session, and the callers that will repeat an open after ESTALE. The session
+/// ends only under the lock of these counts.
 #[derive(Debug, Default)]
 pub(super) struct HandleCounts {
     writers: u64,
     /// Callers that got ESTALE and have not repeated their open yet.
     expected: Vec<ExpectedOpen>,
     last_ticket: u64,
-    was_opened: bool,
-    has_ended: bool,
+    /// The number of writable handles that were ever opened.
+    opened: u64,
     /// The open handles with `O_APPEND`.
     appending: u64,
     /// The open writable handles without `O_APPEND`.
@@ -68,11 +70,12 @@ impl WriteSession {
     /// Registers a writable handle that `caller` is opening. Returns false if the session has ended.
     pub(crate) fn add_writer(&self, caller: u32) -> bool {
         let mut handles = self.handles.lock();
-        if !handles.has_ended {
-            handles.writers += 1;
-            handles.record_repeated_open(caller);
+        if self.has_ended() {
+            return false;
         }
-        !handles.has_ended
+        handles.writers += 1;
+        handles.record_repeated_open(caller);
+        true
     }
 
     /// Unregisters a writable handle. Returns true if it was the last one.
@@ -91,7 +94,7 @@ impl WriteSession {
     /// `None` if the session has ended.
     pub(crate) fn expect_repeated_open(&self, caller: u32, writes: bool) -> Option<u64> {
         let mut handles = self.handles.lock();
-        if handles.has_ended {
+        if self.has_ended() {
             return None;
         }
         handles.last_ticket += 1;
@@ -112,12 +115,21 @@ impl WriteSession {
 
     /// Marks the session as used, so that its contents are committed when it ends.
     pub(crate) fn mark_opened(&self) {
-        self.handles.lock().was_opened = true;
+        self.life.apply(Event::Use);
     }
 
-    /// Returns true if the session was ever opened for writing or modified.
+    /// Returns false while the session only waits for its first open or change.
     pub(crate) fn was_opened(&self) -> bool {
-        self.handles.lock().was_opened
+        self.life.was_opened()
+    }
+
+    /// Returns true if the last writer has left, and the commit has lacked space.
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.life.waits_for_space()
+    }
+
+    pub(super) fn has_had_one_handle(&self) -> bool {
+        self.handles.lock().opened == 1
     }
 
     /// Returns true if a writable handle is open.
@@ -136,27 +148,29 @@ impl WriteSession {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.handles.lock().has_ended
+        self.life.has_ended()
     }
 
-    /// Ends the session unless it has a writer or expects a repeated open. Returns true if the session has ended.
+    /// Ends the session unless it has a writer, expects a repeated open or waits for space. Returns true if it has ended.
     pub(crate) fn end_if_unused(&self) -> bool {
-        let mut handles = self.handles.lock();
-        if handles.writers == 0 && handles.expected.is_empty() {
-            handles.has_ended = true;
+        let handles = self.handles.lock();
+        if handles.writers == 0 && handles.expected.is_empty() && !self.waits_for_space() {
+            self.life.apply(Event::End);
         }
-        handles.has_ended
+        self.has_ended()
     }
 
     /// Ends the session even if it has writers.
     pub(crate) fn end(&self) {
-        self.handles.lock().has_ended = true;
+        let _handles = self.handles.lock();
+        self.life.apply(Event::End);
     }
 
     /// Records a writable handle that has been opened.
     pub(crate) fn add_handle(&self, mode: OpenMode) -> HandleRole {
         let mut handles = self.handles.lock();
         *handles.count_of(mode.appends) += 1;
+        handles.opened += 1;
         handles.truncations += u64::from(mode.truncates);
         HandleRole {
             appends: mode.appends,

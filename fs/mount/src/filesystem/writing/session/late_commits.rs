@@ -4,7 +4,7 @@
 //! sent, and the outage may begin after that. So each attempt names the version that it expects, and only a commit that
 //! is not late continues after a conflict.
 
-use cairn_client::{Anchoring, BlobCommit, ClientError, FileChange, Precondition, RequestContext};
+use cairn_client::{Anchoring, BlobCommit, ClientError, CommitAttributes, FileChange, Precondition, RequestContext};
 use cairn_proto::ids::BlobId;
 use cairn_proto::records::{DELIMITER, Key, KeyEntry};
 use tokio::time::Instant;
@@ -62,10 +62,10 @@ impl SessionState {
         self.last_write.lock().key = to.clone();
     }
 
-    /// Returns true if the mount has had an outage since the last write.
+    /// Returns true if the mount has had an outage since the last write, or the changes have waited longer.
     pub(super) fn is_late(&self) -> bool {
         let written_at = self.last_write.lock().at;
-        self.store.had_outage_since(written_at)
+        self.pending.is_late || self.store.had_outage_since(written_at)
     }
 
     /// Commits the contents of a refused commit as a new file beside the session's. Returns the name of that file.
@@ -83,11 +83,13 @@ impl SessionState {
         // This mount learns of the name from its watch, like any other.
         let mut anchoring = Anchoring::default();
         anchoring.is_displaced = true;
+        let mut attributes = CommitAttributes::default();
+        attributes.was_accepted = true;
         let fence = self.bind_to_client_session().clone();
         fence
             .enclose(RequestContext::with_origin(
                 self.origin.clone(),
-                self.store.commit_blob(commit, change, None, anchoring),
+                self.store.commit_blob(commit, change, Some(&attributes), anchoring),
             ))
             .await?;
         Ok(name)

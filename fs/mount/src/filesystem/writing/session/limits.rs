@@ -1,9 +1,6 @@
-//! Refuses the open or the write that a quota or a full disk would make the commit refuse. Most programs never see an
-//! error from `close`.
-//!
-//! Appends are useful without the bytes that would have followed, so a refusal keeps them. Any other change may be part
-//! of an unfinished version, so a refusal discards it.
+//! Refuses the open or the change that does not fit, before it has any effect. All that was accepted before is stored.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use cairn_client::ClientError;
@@ -41,42 +38,32 @@ pub(super) enum PlannedSize {
 
 impl SessionState {
     /// Returns true if the uncommitted changes, if there are any, are `O_APPEND` writes to a file with a name.
-    pub(super) const fn is_appending(&self) -> bool {
-        matches!(self.pending.kind, ChangeKind::Appends) && !self.shadows() && !self.is_unlinked
+    pub(super) fn is_appending(&self) -> bool {
+        matches!(self.pending.kind, ChangeKind::Appends) && !self.shadows() && !self.is_unlinked()
     }
 
-    /// Returns true if the session has uncommitted appends and no other changes.
-    pub(super) const fn has_appends_to_keep(&self) -> bool {
-        self.is_appending() && self.contents.size_bytes() > self.unchanged_bytes
+    /// Fails unless the quotas allow the file to have `size`, and the nodes have space for a write of `written`. A
+    /// refusal leaves the session intact.
+    pub(super) async fn admit(&mut self, size: PlannedSize, written: Option<Range<u64>>) -> Result<(), FsError> {
+        self.resume().await?;
+        let mut admitted = self.claim_size(size).await;
+        if let Some(written) = written.filter(|_| admitted.is_ok()) {
+            // A conflict is reported early only if that discards nothing.
+            let defers_conflict = self.is_dirty || matches!(size, PlannedSize::Appended(_));
+            admitted = self.admit_rows(written, defers_conflict).await;
+        }
+        let admitted = self.note_refusal(admitted);
+        self.finish_change(admitted).await
     }
 
-    /// Checks the limits before a change of an appending session. A refusal fails the session unless it has appends to
-    /// keep. Other sessions keep nothing, so [`Self::check_limits`] checks them after the change.
-    pub(super) async fn admit(&mut self, size: PlannedSize) -> Result<(), FsError> {
-        if !self.is_appending() {
-            return Ok(());
-        }
-        match self.claim_size(size).await {
-            Err(error) if !self.has_appends_to_keep() => Err(self.fail(error).await),
-            claimed => claimed,
-        }
-    }
-
-    /// Commits the earlier appends if a node might refuse `length` more bytes, because that would fail their segment.
-    pub(super) async fn commit_before_nodes_fill(&mut self, length: usize) -> Result<(), FsError> {
-        if !(self.has_appends_to_keep() && self.store.is_low_on_space() && self.contents.has_masters()) {
-            return Ok(());
-        }
-        let may_lack = self.contents.may_lack_space(length).await;
-        if !self.finish_operation(may_lack).await? {
-            return Ok(());
-        }
-        match Box::pin(self.commit_or_postpone()).await {
-            Err(error) if !error.is_no_space() && self.check().is_ok() => {
-                tracing::warn!(key = %self.target.key, %error, "nodes are nearly full, but the commit is postponed");
-                Ok(())
+    /// Obtains a segment, and space on its nodes, for a write of `written`.
+    pub(super) async fn admit_rows(&mut self, written: Range<u64>, defers_conflict: bool) -> Result<(), FsError> {
+        self.bind_to_client_session();
+        loop {
+            match self.contents.admit(&self.target, written.clone(), defers_conflict).await {
+                Err(error) if self.may_resume_after(&error).await => self.resume().await?,
+                admitted => return admitted,
             }
-            committed => committed,
         }
     }
 
@@ -134,21 +121,20 @@ impl SessionState {
 
     fn claim_growth(&mut self, figures: LimitFigures, size: PlannedSize) -> Result<(), ClientError> {
         let appends = matches!(size, PlannedSize::Appended(_)) || self.has_only_appended();
+        let is_unlinked = self.is_unlinked();
         let LimitFigures { limits, committed_before, .. } = self.figures.insert(figures);
-        if !limits.shortage.is_empty() && !self.is_unlinked {
+        if !limits.shortage.is_empty() && !is_unlinked {
             return Err(ClientError::NoSpace { why: limits.shortage.clone() });
         }
         let (new_bytes, old_bytes) = match size {
             PlannedSize::Appended(bytes) => (bytes, self.unchanged_bytes),
             // The file is never committed, but must not fill the cluster.
-            PlannedSize::Stored(bytes) if self.is_unlinked => {
-                (bytes, self.stored.map_or(0, |stored| stored.size_bytes))
-            }
+            PlannedSize::Stored(bytes) if is_unlinked => (bytes, self.stored.map_or(0, |stored| stored.size_bytes)),
             PlannedSize::Stored(bytes) => (bytes, limits.key_bytes),
         };
-        let creates_key = self.stored.is_none() && !limits.key_exists && !self.is_unlinked;
+        let creates_key = self.stored.is_none() && !limits.key_exists && !is_unlinked;
         let kept = if appends { limits.kept_by_append } else { limits.kept_by_overwrite };
-        let kept = kept.filter(|_| !self.is_unlinked).unwrap_or_default();
+        let kept = kept.filter(|_| !is_unlinked).unwrap_or_default();
         let growth = Usage { bytes: saturated(new_bytes) - saturated(old_bytes), keys: creates_key.into() };
         let growth = growth.plus(Usage { bytes: kept.bytes, keys: kept.keys }).minus(self.saves.usage());
         let claimed = self.claim.set(growth, &limits.quotas, *committed_before);

@@ -1,10 +1,10 @@
 //! Preserves and reports the changes that a failed session had acknowledged.
 
-use cairn_client::{BlobCommit, ClientError, Precondition, SessionFence};
+use cairn_client::{BlobCommit, ClientError, OnOutage, Precondition, SessionFence};
 use cairn_proto::records::Key;
 use tokio::time::Instant;
 
-use super::{SessionGuard, SessionState};
+use super::SessionState;
 use crate::filesystem::posix::FsError;
 use crate::filesystem::writing::contents::{CommitTarget, FrozenContents};
 
@@ -19,17 +19,20 @@ pub(super) enum ChangeKind {
     Other,
 }
 
-/// The place where the contents of a refused commit are stored.
+/// The place where contents that were not committed are stored.
 #[derive(Debug)]
-enum KeptContents {
+pub(super) enum KeptContents {
     /// The refused version of this key that has this number.
     Version(Key, u64),
     /// The file with this name in the same directory.
     File(String),
+    /// The place that this text describes, after another failure than a conflict.
+    Saved(String),
 }
 
 /// The state of the changes since the last commit.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct PendingChanges {
     /// Whether a change has succeeded for its program, and is neither committed nor reported as lost.
     pub(super) are_acknowledged: bool,
@@ -38,45 +41,49 @@ pub(super) struct PendingChanges {
     pub(super) refused: Option<(BlobCommit, Instant)>,
     /// Whether the history has a record that it lacks the changes.
     pub(super) is_loss_recorded: bool,
-    kept_as: Option<KeptContents>,
+    pub(super) kept_as: Option<KeptContents>,
+    /// Whether the changes have outlasted their client session or their last handle. No later write then makes their
+    /// commit replace another client's.
+    pub(super) is_late: bool,
     /// Whether the commit was refused because an outage had delayed it.
     was_late: bool,
     /// The client session in which the first of the changes was accepted.
-    fence: Option<SessionFence>,
-}
-
-impl SessionGuard<'_> {
-    /// Records the `result` that a write returns to its program. A lack of space loses nothing if it fails the only
-    /// writer of a file with no earlier contents to keep, as in a `cp`: that program knows that it has no file.
-    pub(crate) fn note_write_result<T>(&mut self, result: &Result<T, FsError>) {
-        let is_whole_file = self.pending.kind == ChangeKind::Other && self.committed.is_none();
-        let has_failed = result.as_ref().is_err_and(FsError::is_no_space) && self.check().is_err();
-        if has_failed && is_whole_file && self.session.has_one_writer() {
-            self.pending.are_acknowledged = false;
-        }
-    }
+    pub(super) fence: Option<SessionFence>,
 }
 
 impl SessionState {
-    /// Returns the fence of the uncommitted changes. The first call binds them to the current client session.
-    pub(super) fn bind_to_client_session(&mut self) -> &SessionFence {
-        self.pending.fence.get_or_insert_with(|| self.store.session_fence())
+    /// Fails the session of a change that no program believes to have succeeded, which loses nothing.
+    pub(crate) async fn revoke(&mut self, error: FsError) -> FsError {
+        self.pending.are_acknowledged = false;
+        self.fail(error).await
     }
 
-    /// Fails the session if its uncommitted changes belong to a client session that has ended.
-    pub(super) fn fail_if_fenced(&mut self) {
-        if let Some(Err(error)) = self.pending.fence.as_ref().map(|fence| fence.check("store the file")) {
-            // The creation or truncation by `open` is lost too.
-            self.pending.are_acknowledged = true;
-            self.failure.get_or_init(|| error.into());
+    /// Fails the session of a file whose replacement was refused. The history gets the part, if it keeps versions.
+    pub(super) async fn give_up_replacement(&mut self, refusal: FsError) {
+        if self.has_uncommitted_data() {
+            match OnOutage::Wait.apply_to(self.keep_as_refused()).await {
+                Ok(outcome) => self.pending.kept_as = Some(KeptContents::Saved(outcome)),
+                Err(error) => tracing::info!(key = %self.target.key, %error, "cannot keep the part of a refused file"),
+            }
         }
+        // An earlier save would otherwise keep its space until an administrator discards it.
+        self.saves.is_superseded |= !self.pending.are_acknowledged;
+        self.fail(refusal).await;
+    }
+
+    /// Stores the contents as a refused version, and returns a description of it.
+    pub(super) async fn keep_as_refused(&mut self) -> Result<String, FsError> {
+        let commit = self.seal_contents(0, true).await?;
+        let version = self.store.keep_refused(commit, self.contents.source(), self.target.anchor).await?;
+        self.saves.is_superseded = true;
+        Ok(format!("cairn get --at version:{version} reads its contents"))
     }
 
     /// Stores the changes as a refused version if `error` denies access to the file, or if the last attempt to commit
     /// them lost a conflict. A late commit becomes a file of its own if the history cannot keep it.
     pub(super) async fn keep_refused(&mut self, error: &FsError) {
         let (refused, written_at) = self.pending.refused.take().unzip();
-        self.pending.was_late = written_at.is_some_and(|at| self.store.had_outage_since(at));
+        self.pending.was_late = written_at.is_some_and(|at| self.pending.is_late || self.store.had_outage_since(at));
         let kept = if matches!(error, FsError::Store(ClientError::AccessDenied { .. })) {
             let Some(from) = self.start_of_own_bytes() else { return };
             self.keep_own_bytes(from).await
@@ -112,7 +119,7 @@ impl SessionState {
             self.pending.kind == ChangeKind::Truncation || !matches!(self.target.precondition, Precondition::Blob(_));
         let are_contiguous =
             self.target.only_appends || ((replaces_all || self.has_only_appended()) && self.contents.hole_bytes() == 0);
-        let are_pending = self.pending.are_acknowledged && !self.is_unlinked && from < size_bytes;
+        let are_pending = self.pending.are_acknowledged && !self.is_unlinked() && from < size_bytes;
         (are_pending && are_contiguous).then_some(from)
     }
 
@@ -131,13 +138,13 @@ impl SessionState {
     }
 
     /// Releases the quota claim if no commit will follow, and reports a loss once. Runs after every operation, so that
-    /// it covers each way in which a session can fail.
-    pub(super) fn settle_pending_changes(&mut self) {
+    /// it covers each way in which a session can fail. Returns true if it has reported a loss.
+    pub(super) fn settle_pending_changes(&mut self) -> bool {
         let failure = self.check().err();
-        let has_changes = self.is_dirty && !self.is_unlinked;
+        let has_changes = self.is_dirty && !self.is_unlinked();
         if has_changes && failure.is_none() {
             self.bind_to_client_session();
-            return;
+            return false;
         }
         self.claim.release();
         let pending = std::mem::take(&mut self.pending);
@@ -145,26 +152,26 @@ impl SessionState {
             // The data of an unlinked file may still be committed to its links.
             self.pending.fence = pending.fence;
             self.bind_to_client_session();
-            return;
+            return false;
         }
-        if let Some(error) = failure.filter(|_| has_changes && pending.are_acknowledged) {
-            let when = if pending.was_late { " while an outage delayed the commit" } else { "" };
-            let conflict = format!("another client changed the file{when}");
-            let (key, cause) = match &pending.kept_as {
-                Some(KeptContents::Version(key, version)) => {
-                    (key, format!("{conflict}; cairn get --at version:{version} reads the refused contents"))
-                }
-                Some(KeptContents::File(name)) => {
-                    (&self.target.key, format!("{conflict}; the refused contents are beside it in {name:?}"))
-                }
-                None if self.keeps_unfinished() => (
-                    &self.target.key,
-                    format!("{error}; cairn versions lists an unfinished version with the earlier writes"),
-                ),
-                None => (&self.target.key, error.to_string()),
-            };
-            tracing::warn!(%key, cause, "acknowledged writes were not committed");
-            self.store.report_lost_write(key, cause);
-        }
+        let Some(error) = failure.filter(|_| has_changes && pending.are_acknowledged) else { return false };
+        let when = if pending.was_late { " while an outage delayed the commit" } else { "" };
+        let (key, conflict) = (&self.target.key, format!("another client changed the file{when}"));
+        let (key, cause) = match &pending.kept_as {
+            Some(KeptContents::Version(key, version)) => {
+                (key, format!("{conflict}; cairn get --at version:{version} reads the refused contents"))
+            }
+            Some(KeptContents::File(name)) => {
+                (key, format!("{conflict}; the refused contents are beside it in {name:?}"))
+            }
+            Some(KeptContents::Saved(outcome)) => (key, format!("{error}; {outcome}")),
+            None if self.keeps_unfinished() => {
+                (key, format!("{error}; cairn versions lists an unfinished version with the earlier writes"))
+            }
+            None => (key, error.to_string()),
+        };
+        tracing::warn!(%key, cause, "acknowledged writes were not committed");
+        self.store.report_lost_write(key, cause);
+        true
     }
 }

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use cairn_client::{BlobCommit, ClientError, OnOutage};
-use cairn_proto::records::{Usage, saturated};
+use cairn_client::{BlobCommit, ClientError, OnOutage, RequestContext};
+use cairn_proto::records::Usage;
 use cairn_proto::wire::{self, UnfinishedId};
 use tokio::time::Instant;
 
@@ -15,17 +15,12 @@ use super::{SessionState, WriteSession};
 use crate::filesystem::posix::FsError;
 use crate::filesystem::store::{NewSegment, REPLACE_RIGHTS};
 
-/// The pause after a refused save, as a multiple of the time that copying its rows took. That limits the cost of
-/// repeated refusals to 2 %.
-const REFUSAL_PAUSE_FACTOR: u32 = 50;
-
 /// The saves since a session's last commit.
 #[derive(Debug, Default)]
 pub(super) struct Saves {
     /// The time of the oldest change that is neither committed nor saved.
     unsaved_since: Option<Instant>,
     latest: Option<Save>,
-    paused_until: Option<Instant>,
     /// Whether a refused version or a conflict copy has all that was saved.
     pub(super) is_superseded: bool,
 }
@@ -41,16 +36,15 @@ struct Save {
 #[derive(Debug, Default)]
 pub(crate) struct SaveTerms {
     limits: wire::GetQuotasResponse,
-    committed_before: Usage,
     /// Whether the file may be written again after a commit.
     pub(crate) may_replace: bool,
 }
 
-/// The segments that a save opens before it locks the session, so that neither an outage nor a refusal stops the writer.
+/// The segments that a save opens before it locks the session, so that no outage stops the writer.
 pub(crate) struct SpareSegments {
     /// Receives the buffered rows of a file that has no open segment.
     current: Option<Box<dyn NewSegment>>,
-    successor: Box<dyn NewSegment>,
+    successor: Result<Box<dyn NewSegment>, FsError>,
 }
 
 impl Saves {
@@ -70,9 +64,26 @@ impl Saves {
     pub(super) fn usage(&self) -> Usage {
         self.latest.as_ref().map_or_default(|save| save.usage)
     }
+
+    /// Records that the masters now count `usage` for the last save.
+    pub(super) const fn set_usage(&mut self, usage: Usage) {
+        if let Some(save) = &mut self.latest {
+            save.usage = usage;
+        }
+    }
 }
 
 impl SaveTerms {
+    /// Fails if the masters would refuse a save.
+    fn check(&self) -> Result<(), ClientError> {
+        if !self.limits.allows_unfinished {
+            let why = "unfinished versions need support from all masters; start and upgrade them".to_owned();
+            return Err(ClientError::Refused { what: "save the open file", why });
+        }
+        let why = &self.limits.shortage;
+        if why.is_empty() { Ok(()) } else { Err(ClientError::NoSpace { why: why.clone() }) }
+    }
+
     /// Returns true if a commit would enter a queue or add an object version. With `appends`, it extends the last one.
     fn has_effects(&self, appends: bool) -> bool {
         let limits = &self.limits;
@@ -91,29 +102,32 @@ impl WriteSession {
     pub(crate) async fn fetch_save_terms(&self) -> Result<SaveTerms, FsError> {
         let state = self.lock().await;
         let (store, target) = (Arc::clone(&state.store), state.target.clone());
-        let committed_before = state.claim.committed_by_mount();
         drop(state);
         let may_replace = match store.check_rights(&target.key, REPLACE_RIGHTS).await {
             Err(ClientError::AccessDenied { .. }) => false,
             checked => checked.map(|()| true)?,
         };
-        Ok(SaveTerms { limits: store.limits_of(&target.key, target.anchor).await?, committed_before, may_replace })
+        Ok(SaveTerms { limits: store.limits_of(&target.key, target.anchor).await?, may_replace })
     }
 
     /// Opens the segments for a save without holding the session's lock.
     pub(crate) async fn open_spare_segments(&self) -> Result<SpareSegments, FsError> {
         let state = self.lock().await;
         let (store, target) = (Arc::clone(&state.store), state.target.clone());
-        let (layout, has_segment) = (state.contents.layout(), state.contents.has_segment());
+        let (layout, has_segment) = (state.contents.preferred_layout(), state.contents.has_segment());
         drop(state);
         let current = if has_segment { None } else { Some(target.begin_for_rows(&store, layout, true).await?) };
-        Ok(SpareSegments { current, successor: target.begin_for_rows(&store, layout, true).await? })
+        match target.begin_for_rows(&store, layout, true).await.map_err(FsError::from) {
+            // The nodes may have kept just the space for this save.
+            Err(error) if !error.is_no_space() => Err(error),
+            successor => Ok(SpareSegments { current, successor }),
+        }
     }
 }
 
 impl SessionState {
     pub(super) fn unsaved_since(&self) -> Option<Instant> {
-        if self.is_dirty && !self.is_unlinked && self.failure.get().is_none() {
+        if self.is_dirty && !self.is_unlinked() && self.life.check().is_ok() {
             self.saves.unsaved_since
         } else {
             self.saves.latest.as_ref().map(|save| save.at)
@@ -140,59 +154,29 @@ impl SessionState {
     /// Saves the contents. A refusal leaves the session intact. Only the loss of rows that have left the memory fails
     /// it, which would also have failed its commit.
     pub(crate) async fn save(&mut self, terms: &SaveTerms, spare: SpareSegments) -> Result<(), FsError> {
-        self.check()?;
+        self.resume().await?;
+        terms.check()?;
         let SpareSegments { current, successor } = spare;
-        if successor.layout() != self.contents.layout() {
-            return Ok(());
+        if let Some(current) = current.filter(|_| !self.contents.has_segment()) {
+            self.contents.continue_in(&self.target, current).await?;
         }
-        if !self.contents.has_segment() {
-            let Some(current) = current else { return Ok(()) };
-            self.contents.adopt(current);
-        }
-        self.admit_save(terms)?;
         let checkpoint = self.contents.checkpoint();
         self.is_changing = true;
-        let sealed = self.seal_contents(0, true).await;
-        let saved = match &sealed {
-            Ok(commit) => self.send_save(commit).await,
-            Err(error) => Err(error.clone()),
+        let saved = match self.seal_contents(0, true).await {
+            Ok(commit) => self.send_save(&commit).await,
+            Err(error) => Err(error),
         };
-        let Err(error) = saved else {
-            self.contents.adopt(successor);
-            return self.finish_operation(Ok(())).await;
-        };
-        self.claim.release();
-        let start = Instant::now();
-        let resumed = if self.roll_back(checkpoint, self.committed) {
-            self.contents.adopt(successor);
-            Ok(())
-        } else if sealed.is_ok() {
-            self.contents.reopen_in(&self.target, successor).await
-        } else if matches!(error, FsError::TooLarge { .. }) {
-            Ok(())
-        } else {
-            Err(error.clone())
-        };
-        self.saves.paused_until = Some(Instant::now() + start.elapsed() * REFUSAL_PAUSE_FACTOR);
-        self.finish_operation(resumed).await.and(Err(error))
-    }
-
-    /// Fails if the masters would refuse the save, or if it would use a quota that the mount's other files need.
-    fn admit_save(&mut self, terms: &SaveTerms) -> Result<(), ClientError> {
-        const OPERATION: &str = "save the open file";
-        let refused = |why: &str| Err(ClientError::Refused { what: OPERATION, why: why.to_owned() });
-        if !terms.limits.allows_unfinished {
-            return refused("unfinished versions need support from all masters; start and upgrade them");
+        match saved {
+            Ok(()) => {
+                let offered = self.contents.offer(successor);
+                self.finish_operation(offered).await
+            }
+            Err(error) if self.contents.is_intact().await || self.roll_back(checkpoint, self.committed) => {
+                self.is_changing = false;
+                Err(error)
+            }
+            Err(error) => self.finish_operation(Err(error)).await,
         }
-        if self.saves.paused_until.is_some_and(|until| Instant::now() < until) {
-            return refused("the masters have refused the previous save");
-        }
-        if !terms.limits.shortage.is_empty() {
-            return Err(ClientError::NoSpace { why: terms.limits.shortage.clone() });
-        }
-        let usage = Usage { bytes: saturated(self.contents.bytes_to_store(self.contents.size_bytes())), keys: 1 };
-        let claimed = self.claim.set(usage.minus(self.saves.usage()), &terms.limits.quotas, terms.committed_before);
-        claimed.map_err(|refusal| ClientError::from_refusal(OPERATION, refusal))
     }
 
     async fn send_save(&mut self, commit: &BlobCommit) -> Result<(), FsError> {
@@ -202,25 +186,24 @@ impl SessionState {
             None => None,
         };
         let (source, anchor, attributes) = (self.contents.source(), self.target.anchor, self.commit_attributes());
-        let (version, saved) =
+        let (version, saved, usage) =
             fence.enclose(self.store.save_unfinished(commit.clone(), source, anchor, attributes)).await?;
         self.contents.mark_saved(saved.entry, commit);
         self.claim.mark_committed();
-        let latest = Some(Save { version, usage: Usage::of(Some(&saved)), at: Instant::now() });
+        let latest = Some(Save { version, usage, at: Instant::now() });
         (self.saves, self.figures) = (Saves { latest, ..Saves::default() }, None);
         Ok(())
     }
 
-    /// Fails the session of a file that is still open when the mount stops, so that no `close` commits a part. With
-    /// `saves`, first stores its changes beside the file. Returns the error to report if it had any data to commit,
-    /// unless the file `is_scratch`.
-    pub(crate) async fn stop(&mut self, saves: bool, is_scratch: bool) -> Option<FsError> {
+    /// Fails the session of a file that is still open when the mount stops, so that no `close` commits a part. Unless the
+    /// file `is_scratch`, first stores any uncommitted data beside it, and returns the error to report for that.
+    pub(crate) async fn stop(&mut self, is_scratch: bool) -> Option<FsError> {
         let stopped = |outcome: &str| {
             let why = format!("it was still open when the mount stopped; {outcome}");
             FsError::from(ClientError::Refused { what: "commit the file", why })
         };
         let has_data = self.has_uncommitted_data() && !is_scratch;
-        let kept = if has_data && saves { Some(OnOutage::Wait.apply_to(self.save_finally()).await) } else { None };
+        let kept = if has_data { Some(self.save_finally().await) } else { None };
         self.pending.are_acknowledged &= has_data && !matches!(kept, Some(Ok(_)));
         self.saves.is_superseded |= kept.is_none();
         let error = match kept {
@@ -232,22 +215,25 @@ impl SessionState {
         has_data.then_some(error)
     }
 
-    /// Saves the contents, or else stores them as a refused version, which needs neither state format 11 nor a quota
-    /// for both versions. Returns a description of the result.
-    async fn save_finally(&mut self) -> Result<String, FsError> {
-        let commit = self.seal_contents(0, true).await?;
-        let Err(error) = self.send_save(&commit).await else {
-            return Ok("it is saved as an unfinished version, and cairn status shows how to restore it".to_owned());
+    /// Saves the contents in the current client session, or else stores them as a refused version, which the masters of
+    /// every release accept. Returns a description of the result.
+    pub(super) async fn save_finally(&mut self) -> Result<String, FsError> {
+        self.pending.fence = None;
+        let save = async {
+            let commit = self.seal_contents(0, true).await?;
+            let Err(error) = self.send_save(&commit).await else {
+                return Ok("it is saved as an unfinished version, and cairn status shows how to restore it".to_owned());
+            };
+            tracing::warn!(key = %self.target.key, %error, "cannot save an unfinished version; storing a refused one");
+            self.keep_as_refused().await
         };
-        tracing::warn!(key = %self.target.key, %error, "cannot save an unfinished version; storing a refused one");
-        let version = self.store.keep_refused(commit, self.contents.source(), self.target.anchor).await?;
-        Ok(format!("cairn get --at version:{version} reads its contents"))
+        RequestContext::despite_lost_locks(OnOutage::Wait.apply_to(Box::pin(save))).await
     }
 
     /// Returns true if the session has failed, and only its unfinished version has some of the writes.
     pub(super) fn keeps_unfinished(&self) -> bool {
         let has_lost_writes = self.check().is_err_and(|error| !matches!(error, FsError::WriterKilled { .. }));
-        has_lost_writes && self.saves.latest.is_some() && !self.is_unlinked && !self.saves.is_superseded
+        has_lost_writes && self.saves.latest.is_some() && !self.is_unlinked() && !self.saves.is_superseded
     }
 
     /// Gives up the unfinished version that no commit has dropped. After a failure it stays, and the status names it.
@@ -255,7 +241,8 @@ impl SessionState {
         let only_abandons = self.keeps_unfinished();
         let Some(save) = self.saves.latest.take() else { return };
         self.figures = None;
-        if let Err(error) = self.store.release_unfinished(save.version, only_abandons).await {
+        let release = RequestContext::despite_lost_locks(self.store.release_unfinished(save.version, only_abandons));
+        if let Err(error) = release.await {
             tracing::warn!(key = %self.target.key, %error, "cannot release an unfinished version; see cairn versions");
         }
     }

@@ -8,7 +8,7 @@ impl WriteSession {
     /// Describes the file if it has uncommitted changes. It has the key with which it was opened, because its writer may
     /// not be allowed to know a later one.
     pub(crate) fn as_open_file(&self) -> Option<wire::OpenFile> {
-        let is_usable = self.was_opened() && !self.has_ended() && self.failure.get().is_none();
+        let is_usable = self.was_opened() && !self.has_ended() && self.life.check().is_ok();
         let (snapshot, (key, at)) = (self.snapshot.lock(), &self.opened);
         (is_usable && snapshot.has_name && snapshot.uncommitted != UncommittedChanges::Nothing).then(|| {
             wire::OpenFile {
