@@ -18,6 +18,7 @@ mod file_guarantees;
 mod flushes;
 mod followed_files;
 mod fstab;
+mod full_space;
 mod killed_mount;
 mod last_close;
 mod late_lengths;

@@ -83,6 +83,35 @@ assert sorted(os.listdir()) == ["runs", "source"]
 }
 
 #[test]
+fn file_waits_for_its_writer_and_fails_if_that_cannot_finish() {
+    let script = r#"
+run("queue", "create", "q", "*", "--settle", "0s"), run("quota", "set", "full*", "--bytes", "5B")
+process = worker()
+report, log = (os.open(f"{here}/{name}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC) for name in ("report", "log"))
+os.write(report, b"head "), os.close(os.dup(report))
+os.write(log, b"line"), os.fsync(log)
+until(runs)
+put("later", b"1")
+until(lambda: len(runs()) > 1)
+assert runs() == sorted([created("log", b"line"), created("later", b"1")]) and stored("report") == b"head "
+os.write(report, b"tail"), os.close(report)
+until(lambda: created("report", b"head tail") in runs())
+
+with open(f"{here}/full", "wb", 0) as file:
+    file.write(b"part")
+    fails_with(errno.EDQUOT, file.write, b"rest")
+until(lambda: shown()["failed"] == 1)
+with mounted() as brief:
+    cut = os.open(f"{brief}/cut", os.O_WRONLY | os.O_CREAT)
+    os.write(cut, b"part"), os.close(os.dup(cut))
+    subprocess.run([cairn, "umount", "--force", brief], capture_output=True)
+until(lambda: shown()["failed"] == 2)
+assert len(runs()) == 3 and stored("full") == b"part" == stored("cut")
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
 fn copy_costs_no_further_request_or_command() {
     let script = r#"
 def applied_index() -> int:

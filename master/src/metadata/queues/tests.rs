@@ -106,6 +106,27 @@ async fn commit_queues_its_file_in_its_own_command_and_repeated_commits_merge() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn open_file_waits_through_a_rename_until_its_writer_or_its_session_ends() {
+    let client = KeyClient::with_queue(queue(NAME, "*")).await;
+    let mut files = Vec::new();
+    for key in ["closed", "refused", "stranded"] {
+        let request = client.written(key).await.unwrap();
+        let request = wire::CommitBlobRequest { stays_open: true, ..request };
+        files.push(client.world.leader.blobs.commit(request).await.unwrap().entry.unwrap().file);
+    }
+    client.change([KeyClient::rename("closed", "renamed")]).await;
+    assert_eq!(keys(&client.claim_after(60 * SECOND).await), NONE);
+    for (file, is_incomplete) in files.into_iter().zip([false, true]) {
+        let request = wire::EndWriteRequest { session: client.session.0, file, is_incomplete };
+        client.queues().end_write(request).await.unwrap();
+    }
+    assert_eq!(keys(&client.claim_after(SECOND).await), ["renamed"]);
+    assert_eq!(keys(&client.queued(true).await), ["refused"]);
+    super::fail_open_files(&client.world.leader.context.ledger, client.session).await.unwrap();
+    assert_eq!(keys(&client.queued(true).await), ["refused", "stranded"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn renames_and_restores_queue_a_file_but_attributes_do_not() {
     let client = KeyClient::with_queue(queue(NAME, "in/*")).await;
     client.put_all(&["in/old", "out/a", "b"]).await;

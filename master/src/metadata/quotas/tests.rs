@@ -36,6 +36,27 @@ async fn full_quota_refuses_growth_by_any_route_but_allows_the_rest() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn accepted_writes_exceed_a_quota_by_a_bounded_amount() {
+    let client = limited("a/", 1).await;
+    client.put("a/1").await.unwrap();
+    let commit = async |key: &str| {
+        let request = client.written("outside").await.unwrap();
+        client
+            .world
+            .leader
+            .blobs
+            .commit(wire::CommitBlobRequest { key: key.into(), was_accepted: true, ..request })
+            .await
+    };
+    commit("a/2").await.unwrap();
+    assert_eq!(usage(&client).await, [(2, 2)]);
+    let (mut others, [bytes, _]) = (Command::new(), keys::quota_counters("a/"));
+    others.add(bytes, (64 << 20) - i64::try_from(FILE_BYTES).unwrap(), None);
+    client.world.store.commit(Epoch(1), others).await.unwrap();
+    assert!(refusal(commit("a/3").await).is_quota_exceeded());
+}
+
+#[tokio::test(start_paused = true)]
 async fn concurrent_commits_cannot_exceed_a_quota() {
     let client = limited("", 3).await;
     let mut requests = Vec::new();

@@ -16,17 +16,17 @@ with mounted("--prefix", "team-*") as team:
 
     reserving = os.open(f"{team}/old", os.O_WRONLY)
     fails_with(errno.EDQUOT, os.posix_fallocate, reserving, 0, 11 * MIB)
-    fails_with(errno.EDQUOT, os.close, reserving)
-    fails_with(errno.EDQUOT, write, f"{team}/small-excess", bytes(9 * MIB + 1))
+    os.close(reserving)
     endless = os.open(f"{team}/endless", os.O_WRONLY | os.O_CREAT)
     fails_with(errno.EDQUOT, lambda: [os.write(endless, bytes(MIB)) for _ in range(100)])
-    with contextlib.suppress(OSError):
-        os.close(endless)
-    assert run("ls") == "team-old\n"
+    os.close(endless)
+    assert len(stored("team-endless")) == 9 * MIB
+    os.unlink(f"{team}/endless")
 
     write(f"{team}/big", bytes(9 * MIB))
     # An open that uses a prepared transaction leaves the error to the write.
     fails_with(errno.EDQUOT, write, f"{team}/more", b"x", "xb")
+    shell(f"rm -f {team}/more")
     fails_with(errno.EDQUOT, write, f"{team}/old", b"more", "ab")
     assert "quota exceeded" in run("put", "/etc/passwd", "team-put", code=1)
     write("other", b"another team is not affected")
@@ -57,13 +57,14 @@ def create(name, flags=0):
 
 def refuses(handle, call, argument):
     fails_with(errno.EDQUOT, call, handle, argument)
-    fails_with(errno.EDQUOT, os.close, handle)
+    os.close(handle)
 
 # A quota that was just set applies to a file that is already open.
 early = create("b-early")
 os.write(early, b"x")
 run("quota", "set", "b-*", "--bytes", "1000B")
 refuses(early, os.write, bytes(1000))
+os.unlink("b-early")
 
 # Open files share the quota, before and after their commits.
 one, two, three = create("b-1"), create("b-2"), create("b-3")
@@ -71,6 +72,7 @@ os.write(one, bytes(600)), os.write(three, bytes(100))
 refuses(two, os.write, bytes(301))
 os.close(one)
 refuses(three, os.write, bytes(301))
+os.unlink("b-3")
 refuses(create("b-zeros"), os.ftruncate, 401)
 write("b-rest", bytes(400))
 refuses(create("b-rest", os.O_APPEND), os.write, b"x")
@@ -108,7 +110,7 @@ with ThreadPoolExecutor(8) as pool:
 }
 
 #[test]
-fn s21_refusal_keeps_earlier_appends_but_no_part_of_a_replacement() {
+fn s21_refusal_keeps_earlier_writes_but_replaces_no_file_with_a_part() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(
         r#"
@@ -122,19 +124,19 @@ def open_log(flags=0):
     assert os.write(log, lines) == len(lines)
     return log
 
-# The error stays on the handle, even for a change that would fit.
+# The handle still accepts a change that fits.
 for flags, old in [(0, b""), (os.O_EXCL, b""), (0, b"old")]:
     if old:
         write("q-log", old)
     log = open_log(flags)
     fails_with(errno.EDQUOT, os.write, log, lines)
-    fails_with(errno.EDQUOT, os.write, log, b"x")
-    fails_with(errno.EDQUOT, os.ftruncate, log, 1)
+    os.write(log, b"x")
     fails_with(errno.EDQUOT, write, "q-rival", lines)
-    fails_with(errno.EDQUOT, os.fsync, log)
+    os.fsync(log)
     write("q-log", b"reopened", "ab")
-    fails_with(errno.EDQUOT, os.close, log)
-    assert stored("q-log") == old + lines + b"reopened"
+    os.close(log)
+    assert (stored("q-log"), stored("q-rival")) == (old + lines + b"xreopened", b"")
+    os.unlink("q-rival")
     os.unlink("q-log")
 
 # Another handle's refused change does not affect the log.
@@ -149,20 +151,29 @@ for code, change in [
     fails_with(errno.EDQUOT, os.truncate, "q-log", LIMIT + 1)
     fails_with(code, change, other)
     os.write(log, b"next")
-    fails_with(code, os.close, other)
+    os.close(other)
     os.close(log)
     assert stored("q-log") == lines + b"next"
     os.unlink("q-log")
 
 write("q-log", b"old")
-for flags in [0, os.O_TRUNC, os.O_TRUNC | os.O_APPEND]:
+for flags in [os.O_TRUNC, os.O_TRUNC | os.O_APPEND]:
     handle = os.open("q-log", os.O_WRONLY | flags)
     os.write(handle, lines)
     fails_with(errno.EDQUOT, lambda: [os.write(handle, lines) for _ in range(2)])
     fails_with(errno.EDQUOT, os.close, handle)
     assert stored("q-log") == b"old"
 shell("! cp source q-log && ! cp --reflink=never source q-log")
-assert stored("q-log") == b"old"
+assert stored("q-log") == b"old" and json.loads(run("status", "--json"))["lost_writes"] == []
+
+# Each mount accepts all the free space, and both store it.
+os.unlink("q-log")
+handles = [os.open(f"{mount}/q-{number}", os.O_WRONLY | os.O_CREAT) for number, mount in enumerate((here, there))]
+for handle in handles:
+    os.write(handle, lines)
+for handle in handles:
+    os.close(handle)
+assert stored("q-0") == lines == stored("q-1")
 "#,
     );
 }

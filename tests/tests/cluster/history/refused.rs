@@ -85,11 +85,12 @@ assert f"{here} has lost 1 write" in status and refused("doc")[0] in status, sta
     mounts.cluster().run(&["ready", "--wait"]).expect_success();
     let script = r#"
 with mounted() as brief:
-    for name, data in [("discarded", b"acknowledged"), ("unwritten", b"")]:
-        handle = os.open(f"{brief}/{name}", os.O_WRONLY | os.O_CREAT)
-        os.write(handle, data)
-        fails_with(errno.ENOSPC, os.posix_fallocate, handle, 0, 1 << 50)
-        fails_with(errno.ENOSPC, os.close, handle)
+    write(f"{brief}/discarded", b"1")
+    lose(f"{brief}/discarded", b"acknowledged", lambda: put("discarded", b"2"))
+    # A database syncs through another handle than the one that wrote.
+    for is_reported in False, True:
+        with open(f"{brief}/discarded", "r+b") as later:
+            os.fsync(later) if is_reported else fails_with(errno.EIO, os.fsync, later)
 until(lambda: losses() == {"doc": 1, "discarded": 1})
 "#;
     mounts.run(&[DEFINITIONS, script].concat());

@@ -43,13 +43,15 @@ fn compare_seeds() {
         "inconclusive: nothing is relayed"
     );
     for seed in seeds {
-        let mut python = Command::new("python3");
-        python.args(["-B", "tests/cluster/mount/differential/compare.py"]).args([a.path(), b.path()]);
-        python.env("CAIRN", cluster.cairn(&[]).get_program()).env("CLUSTER", cluster.dir());
-        python.env("CAIRN_MASTERS", cluster.masters()).env("METRICS_A", &metrics[0]).env("METRICS_B", &metrics[1]);
-        python.env("PID_A", a.process().id().to_string()).env("PID_B", b.process().id().to_string());
-        let finished = CommandOutput::run(python.arg(seed.to_string()), BULK_DEADLINE);
-        assert!(finished.succeeded(), "seed {seed} failed:\n{}{}", finished.text(), finished.stderr);
+        for script in ["compare.py", "space.py"] {
+            let mut python = Command::new("python3");
+            python.args(["-B", &format!("tests/cluster/mount/differential/{script}")]).args([a.path(), b.path()]);
+            python.env("CAIRN", cluster.cairn(&[]).get_program()).env("CLUSTER", cluster.dir());
+            python.env("CAIRN_MASTERS", cluster.masters()).env("METRICS_A", &metrics[0]).env("METRICS_B", &metrics[1]);
+            python.env("PID_A", a.process().id().to_string()).env("PID_B", b.process().id().to_string());
+            let finished = CommandOutput::run(python.arg(seed.to_string()), BULK_DEADLINE);
+            assert!(finished.succeeded(), "seed {seed} failed:\n{}{}", finished.text(), finished.stderr);
+        }
     }
     let has_leased = |address: &String| http::metric(address, "cairn_mount_leased_lookups_total") > Some(0);
     assert!(metrics.iter().all(has_leased), "inconclusive: a mount has had no lease");

@@ -1,4 +1,4 @@
-//! Goal: a frozen client loses its session by eviction or in time, and stores nothing from that session afterwards.
+//! Goal: a frozen client loses its session by eviction or in time, and replaces no other client's work afterwards.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -84,6 +84,73 @@ fn stored(cluster: &DevCluster, key: &str) -> String {
     cluster.run(&["cat", key]).expect_success().text()
 }
 
+/// Returns the contents of the version of `key` that has `end`.
+fn kept(run: &dyn Fn(&[&str]) -> CommandOutput, key: &str, end: &str) -> String {
+    let listed = run(&["versions", key, "--json"]).expect_success().text();
+    let version = listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).find(|it| it["end"] == end);
+    run(&["cat", key, "--at", version.expect(&listed)["at"].as_str().unwrap()]).expect_success().text()
+}
+
+/// Starts a cluster in which the session of a silent mount ends after `open_file_timeout`.
+fn impatient_cluster(open_file_timeout: &str) -> (BareCluster, Mount) {
+    let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
+    let timing = [("session_timeout", "2s"), ("open_file_timeout", open_file_timeout)];
+    let timing = timing.map(|(key, value)| (key.to_owned(), value.into()));
+    cluster.configure("master-1", "timing", toml::Table::from_iter(timing));
+    cluster.add_node("node-1", DaemonMode::Cairn);
+    cluster.start_all();
+    cluster.run(&["ready", "--wait"]).expect_success();
+    let (root, masters) = (cluster.root(), cluster.addresses().join(","));
+    let mount = Mount::start(&root.join("frozen"), &masters, &[], &root.join("frozen.log"));
+    (cluster, mount)
+}
+
+/// Freezes `mount` until its session has ended.
+fn sleep_through_timeout(cluster: &BareCluster, mount: &Mount) {
+    freeze(mount);
+    wait::until_true("the session ends", COMMAND_DEADLINE, || {
+        !cluster.run(&["client", "list"]).expect_success().text().contains("frozen")
+    });
+}
+
+#[test]
+fn s100_mount_that_has_slept_commits_what_it_still_has() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let (cluster, mount) = impatient_cluster("4s");
+    let run = |arguments: &[&str]| cluster.run(arguments);
+    let mut program = Program::start(&mount);
+    program.run(
+        "log, large = synced('log'), create('large', b'x' * 3_000_000)
+os.write(log, b' before')
+rerun = os.open('rerun', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+os.write(rerun, b'first run')",
+    );
+    sleep_through_timeout(&cluster, &mount);
+    fs::write(cluster.root().join("source"), "second run").unwrap();
+    run(&["put", "source", "rerun"]).expect_success();
+    mount.process().signal(Signal::SIGCONT);
+    program.run(
+        "for handle in log, large: os.write(handle, b' after'); os.close(handle)
+assert ThreadPoolExecutor(1).submit(os.close, rerun).exception().errno == errno.ESTALE",
+    );
+    let contents = ["log", "large", "rerun"].map(|key| run(&["cat", key]).expect_success().text());
+    assert!(
+        contents == ["old before after", &("x".repeat(3_000_000) + " after"), "second run"],
+        "{}",
+        mount.read_log()
+    );
+    assert_eq!(kept(&run, "rerun", "refused"), "first run");
+
+    // Another client may have taken the lock and relied on the last commit.
+    program.run("locked = synced('locked'); fcntl.flock(locked, fcntl.LOCK_EX); os.write(locked, b' new')");
+    sleep_through_timeout(&cluster, &mount);
+    mount.process().signal(Signal::SIGCONT);
+    program.run("fails(os.fsync, locked)");
+    assert_eq!([run(&["cat", "locked"]).text(), kept(&run, "locked", "unfinished")], ["old", "old new"]);
+}
+
 #[test]
 fn s100_evicted_mount_commits_nothing_from_its_old_session() {
     if !fuse::is_usable() {
@@ -123,6 +190,8 @@ lost = [appended, cut, create('empty'), create('inline', b'stale'), create('larg
     program
         .run("for handle in lost: fails(os.write, handle, b'more'); fails(os.fsync, handle); fails(os.close, handle)");
     assert_eq!(cluster.run(&["ls"]).expect_success().text(), "appended\ncut\nidle\n");
+    let saved = ["appended", "inline", "large"].map(|key| kept(&|arguments| cluster.run(arguments), key, "unfinished"));
+    assert!(saved == ["oldstale".to_owned(), "stale".to_owned(), "x".repeat(3_000_000)], "the data was not saved");
     program.run("os.write(idle, b'new'); os.close(idle); os.close(create('appended', b'new'))");
     assert_eq!(["appended", "cut", "idle"].map(|key| stored(&cluster, key)), ["oldnew", "old", "oldnew"]);
     assert_ne!(listed(&cluster, &mount).unwrap()["session"], client["session"]);
@@ -215,19 +284,12 @@ fn s66_elections_do_not_restart_the_timeout_of_a_frozen_mount() {
     if !fuse::is_usable() {
         return;
     }
-    let mut cluster = BareCluster::with_masters(1, "1+0", DaemonMode::Cairn);
-    let timing = [("session_timeout", "2s"), ("open_file_timeout", "8s")];
-    let timing = timing.map(|(key, value)| (key.to_owned(), value.into()));
-    cluster.configure("master-1", "timing", toml::Table::from_iter(timing));
-    cluster.add_node("node-1", DaemonMode::Cairn);
-    cluster.start_all();
+    let (mut cluster, mount) = impatient_cluster("8s");
     let masters = cluster.addresses().join(",");
     let run = |arguments: [&str; 2]| {
         let mut cairn = Command::new(cairn_binary());
         CommandOutput::run(cairn.args(arguments).args(["--masters", &masters]), COMMAND_DEADLINE).expect_success()
     };
-    run(["ready", "--wait"]);
-    let mount = Mount::start(&cluster.root().join("frozen"), &masters, &[], &cluster.root().join("frozen.log"));
     let mut program = Program::start(&mount);
     program.run("fcntl.flock(create('lock'), fcntl.LOCK_EX)");
     let is_locked = || run(["stat", "lock"]).text().contains("Locked");

@@ -40,9 +40,10 @@ for script in "read", "exec 3<&0; read <&3 &":
     until(lambda: stored("f") == b"")
 
 # The program receives the failure of the commit.
+put("taken", b"old")
 with open(f"{here}/taken", "w") as file:
-    run("quota", "set", "taken*", "--keys", "0")
-    fails_with(errno.EDQUOT, file.close)
+    run("settings", "set", "--overwrite", "worm")
+    fails_with(errno.EEXIST, file.close)
 "#;
 
 const MAPPINGS: &str = r#"

@@ -131,8 +131,8 @@ os.mkdir("growing")
 handle = os.open("growing/file", os.O_WRONLY | os.O_CREAT)
 os.write(handle, b"1")
 os.rename(f"{two}/growing", f"{two}/limited")
-fails_with(errno.EDQUOT, os.close, handle)
-assert stored("growing/file") is None
+os.close(handle)
+assert (stored("growing/file"), stored("limited/file")) == (None, b"1")
 "#;
 
 const NEW_ENTRIES: &str = r#"

@@ -82,7 +82,7 @@ run("fsck", "--deep")
 }
 
 #[test]
-fn s91_s113_appends_are_saved_where_a_commit_would_have_effects_and_a_database_keeps_its_commit() {
+fn s91_s113_appends_are_saved_where_a_commit_would_have_effects_and_so_is_a_locked_file() {
     run(r#"
 mount, _ = start()
 for name in ("inbox", "bucket"):
@@ -94,7 +94,8 @@ fcntl.lockf(database, fcntl.LOCK_EX), os.write(database, b"N")
 logs = {key: opened(f"{mount}/{key}", b"one ", os.O_APPEND) for key in ("inbox/log", "bucket/log", "log")}
 until(lambda: (unfinished("inbox/log"), unfinished("bucket/log"), stored("log")) == ([b"old one "], [b"one "], b"one "))
 assert (stored("inbox/log"), stored("bucket/log"), unfinished("log")) == (b"old ", None, [])
-assert (stored("database"), unfinished("database")) == (b"old", [])
+until(lambda: unfinished("database") == [b"Nld"])
+assert stored("database") == b"old"
 
 write("inbox%2Flog", b"other ", "ab")
 for handle in logs.values():
@@ -117,9 +118,8 @@ os.write(handle, data[600_000:]), os.close(handle)
 assert (stored("q/f"), unfinished("q/f")) == (data, [])
 
 # The quota has no space for both versions.
-handle, _ = opened(f"{mount}/q/f", data[::-1]), opened(f"{mount}/later", b"later")
-until(lambda: unfinished("later"))
-assert not unfinished("q/f")
+handle = opened(f"{mount}/q/f", data[::-1])
+until(lambda: unfinished("q/f") == [data[::-1]])
 os.write(handle, b"end"), os.close(handle)
 assert stored("q/f") == data[::-1] + b"end"
 run("fsck")
@@ -159,6 +159,24 @@ until(lambda: os.stat("secret").st_uid == owner)
 put("rotated", b"newer")
 assert "has changed since" in run("revert", "rotated", "--at", left["rotated"]["at"], code=2)
 assert stored("rotated") == b"newer"
+"#);
+}
+
+#[test]
+fn s113_chmod_of_an_open_file_survives_a_killed_mount() {
+    run(r#"
+mount, process = start()
+put("secret", b"old")
+handle = opened(f"{mount}/secret", b"new")
+until(lambda: unfinished("secret"))
+os.fchmod(handle, 0o700)
+versions = lambda: run("versions", "s3://secret", "--json")
+saved = versions()
+until(lambda: run("ls", "-l", "s3://secret").startswith("-rw-------") and versions() != saved)
+process.kill()
+until(lambda: status()["unfinished_versions"]["count"] == 1)
+follow(status()["unfinished_versions"]["first"][0]["restore"] + " --yes")
+assert stored("secret") == b"new" and run("ls", "-l", "s3://secret")[4:10] == "------"
 "#);
 }
 

@@ -32,13 +32,11 @@ fn full_nodes_refuse_with_enospc_and_lose_nothing() {
     assert!(refused.stderr.contains("No space left on device"), "{refused}");
     let put = cluster.run(&["put", too_much.path.to_str().unwrap(), "put"]).expect_code(1);
     assert!(put.stderr.contains("space"), "{put}");
-    for key in ["too-much", "put"] {
-        let response = cluster.run(&["stat", key]);
-        assert_eq!(response.code(), Some(3), "{key} must not exist: {response}");
-    }
+    assert_eq!(cluster.run(&["stat", "put"]).code(), Some(3));
+    std::fs::remove_file(cluster.mount_path().join("too-much")).unwrap();
     tools::assert_read_back(&cluster.mount_path(), [&kept]);
 
-    // The space of the refused writes is freed.
+    // The space of the part and of the refused write is freed.
     let small = workload::random_file(&source, "small", 20 << 20, 3);
     wait::until_true("a write succeeds again", FREE_SPACE_DEADLINE, || {
         tools::copy(&small.path, &cluster.mount_path()).succeeded()
@@ -63,7 +61,9 @@ with mounted() as path:
         except OSError as error:
             assert error.errno == errno.ENOSPC, error
             if handle is not None:
-                fails_with(errno.ENOSPC, os.close, handle)
+                size = os.fstat(handle).st_size
+                os.close(handle)
+                assert stored(str(number)) == (6 * piece)[:size] and size % len(piece) == 0
             break
         os.close(handle)
         written += 6 * len(piece)
@@ -83,13 +83,17 @@ with mounted() as path, tempfile.NamedTemporaryFile() as source:
     source.write(os.urandom(24 << 20))
     refused = subprocess.run(["cp", source.name, f"{path}/copy"], capture_output=True)
     assert b"No space left" in refused.stderr, refused
-assert stored("copy") is None and json.loads(run("status", "--json"))["lost_writes"] == []
+    part = stored("copy")
+    assert part and read(source.name).startswith(part)
+    # Emptying a file needs no space.
+    shell(f": >{path}/copy")
+assert stored("copy") == b"" and json.loads(run("status", "--json"))["lost_writes"] == []
 "#,
     );
 }
 
 #[test]
-#[ignore = "extends s21_refusal_keeps_earlier_appends_but_no_part_of_a_replacement"]
+#[ignore = "extends s21_refusal_keeps_earlier_writes_but_replaces_no_file_with_a_part"]
 fn s21_log_that_fills_the_nodes_keeps_its_earlier_appends() {
     let Some(mounts) = TwoMounts::start() else { return };
     let _nodes = mounts.cluster().restart_nodes_with_limit("24MiB");
@@ -99,7 +103,7 @@ piece, written = os.urandom(200_000), []
 with mounted() as path:
     log = os.open(f"{path}/log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     fails_with(errno.ENOSPC, lambda: [written.append(piece[:os.write(log, piece)]) for _ in range(1000)])
-    fails_with(errno.ENOSPC, os.close, log)
+    os.close(log)
 assert written and stored("log") == b"".join(written), len(written)
 "#,
     );

@@ -19,6 +19,27 @@ fn contents(length: usize) -> Vec<u8> {
 }
 
 #[test]
+fn file_whose_layout_no_longer_fits_continues_in_the_current_one() {
+    if !fuse::is_usable() {
+        return;
+    }
+    let cluster = PoolCluster::start(&[("default", 4), ("lab", 3)]);
+    let mount = cluster.mount();
+    let mut files = [5, LARGE].map(|length| {
+        let mut file = fs::File::create_new(mount.path().join(format!("lab-{length}"))).unwrap();
+        file.write_all(&contents(length)).and_then(|()| file.sync_all()).unwrap();
+        (length, file)
+    });
+    cluster.set_rule("lab-", "lab", true).unwrap();
+    for (length, file) in &mut files {
+        file.write_all(b"more").and_then(|()| file.sync_all()).unwrap();
+        let key = format!("lab-{length}");
+        assert!(cluster.daemons.run(&["cat", &key]).stdout == [&contents(*length)[..], b"more"].concat(), "{key}");
+        assert_eq!(cluster.placement_of(&key), "lab 1+2");
+    }
+}
+
+#[test]
 fn mount_follows_rules_and_copies_across_a_border() {
     if !fuse::is_usable() {
         return;
