@@ -27,10 +27,10 @@ enum ClientCommand {
     /// List the clients, with their last contact, open writes and locks
     #[command(after_help = "Example:\n  cairn client list --json")]
     List(QueryArguments),
-    /// Release a client's locks, and permanently discard its uncommitted writes
+    /// Release a client's locks, and refuse its uncommitted writes
     ///
-    /// Use this for a host that is frozen or lost. If the client returns, it continues in a new session. To lock it out,
-    /// use `cairn access-key disable`.
+    /// Use this for a host that is frozen or lost. If a mount returns, it saves the data that it still has as unfinished
+    /// versions, and the rest is lost. It continues in a new session; to lock it out, use `cairn access-key disable`.
     #[command(after_help = "Examples:\n  cairn client evict web-3\n  cairn client evict 1042 --yes")]
     Evict(EvictArguments),
     /// Acknowledge the lost writes that `cairn status` lists, so that they no longer degrade the health
@@ -120,8 +120,8 @@ impl EvictArguments {
         }
         let clients = plural(report.clients.len() as u64, "client");
         Err(Failure::Unconfirmed(format!(
-            "this would release the locks of {clients}, and permanently discard all uncommitted writes, including any \
-             since the last contact"
+            "this would release the locks of {clients}, and may permanently discard all uncommitted writes, including \
+             any since the last contact"
         )))
     }
 
@@ -184,9 +184,9 @@ impl ClientLine {
 
     fn impact(&self, is_evicted: bool) -> String {
         let (verb, writes, locks) = if is_evicted {
-            ("Evicted", "Discarded writes", "Released locks")
+            ("Evicted", "Refused writes", "Released locks")
         } else {
-            ("Would evict", "Writes to discard", "Locks to release")
+            ("Would evict", "Writes to refuse", "Locks to release")
         };
         let written = self.open_writes.map(|count| file_list(count, &self.open_write_keys));
         format!(
