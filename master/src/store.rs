@@ -62,6 +62,7 @@ pub use replicated::{FatalError, ReplicatedStore};
 #[doc(hidden)]
 pub use rival::Rival;
 pub use session::StoreSession;
+pub(crate) use session::UNCOMMITTED;
 pub use state::change_history::{Change, ChangeHistory, ChangePage, HistoryLost};
 pub use state::state_store::StateError;
 pub use unpacked_backup::UnpackError;

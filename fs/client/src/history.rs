@@ -8,4 +8,4 @@ mod versions;
 
 pub use key_changes::ChangedKey;
 pub use timeline::{HistoryError, Point};
-pub use versions::{FormerKeys, KeyVersion, VersionPage};
+pub use versions::{FormerKeys, KeyVersion, UnfinishedDetails, VersionPage};

@@ -71,6 +71,8 @@ pub use client::Client;
 pub use commit::{Anchoring, BlobCommit, CommitAttributes, FileChange, KeyReservation};
 pub use directories::{Anchor, DirectoryChange, DirectoryTouch, FollowedKey, FoundName};
 pub use error::ClientError;
+#[doc(hidden)]
+pub use history::UnfinishedDetails;
 pub use history::{FormerKeys, HistoryError, KeyVersion, Point, VersionPage};
 pub use keys::{
     KeyView, KeyWatch, ListPage, NAME_CHANGES_LIMIT, NameChange, NameChangeKind, StampedChange, StampedPage,

@@ -42,7 +42,7 @@ pub(crate) use commit::{
 pub(crate) use commit_request::CommitRequest;
 pub(crate) use extents::{SegmentGeometry, check_extents};
 pub(crate) use holders::Holders;
-pub(crate) use key_changes::{KeyChanges, KeyUpdate, enters_queue, is_queueable, queues_of_key};
+pub(crate) use key_changes::{KeyChanges, KeyUpdate, enters_queue, is_queueable, queues_of_key, skip_if_damaged};
 pub(crate) use list::{ListRequest, list, list_deleted, list_gaps};
 pub(crate) use look_up::{LookupScope, LookupTarget, look_up};
 pub(crate) use manager::Blobs;

@@ -28,7 +28,7 @@ pub struct BlobRecord {
     pub ends_file: bool,
     /// Whether supplied data has replaced some of its extents.
     pub is_supplied: bool,
-    /// Whether the blob was saved as an unfinished version.
+    /// Whether the blob was saved as an unfinished version, and has not become a former one.
     pub is_unfinished: bool,
 }
 

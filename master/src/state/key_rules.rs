@@ -37,6 +37,9 @@ pub(crate) struct KeyRules {
     /// Whether any placement rule has `only`.
     #[prost(bool, tag = "8")]
     pub has_borders: bool,
+    /// Whether unfinished versions follow their keys, which needs state format 12. The first such version sets it.
+    #[prost(bool, tag = "9")]
+    pub tracks_unfinished: bool,
 }
 
 fn filter_bit(marker: &str) -> u64 {

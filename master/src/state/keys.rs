@@ -140,6 +140,12 @@ pub const HISTORY: &[u8] = b"history/";
 pub(crate) const REFUSED: &[u8] = b"refused/";
 /// `unfinished/<key>\0<index>`: the saved contents of a file that was still open. They belong to no past state.
 pub(crate) const UNFINISHED: &[u8] = b"unfinished/";
+/// `former-unfinished/<key>\0<index>`: an unfinished version that was deleted, or that a snapshot still holds.
+pub(crate) const FORMER_UNFINISHED: &[u8] = b"former-unfinished/";
+/// `directory-sweep/<marker>`: a deletion or return of a directory that its unfinished versions have yet to follow.
+pub(crate) const DIRECTORY_SWEEPS: &[u8] = b"directory-sweep/";
+/// The tables of the versions that were never current.
+pub(crate) const UNCOMMITTED: [&[u8]; 3] = [REFUSED, UNFINISHED, FORMER_UNFINISHED];
 /// `gap/<key>\0<index>`: a span, up to that index, in which the state of a key is no longer known.
 pub(crate) const GAPS: &[u8] = b"gap/";
 /// `lost-span/<index>`: the part of the history that the restore or recovery at that log index has lost.
@@ -309,7 +315,7 @@ fn parse_newest_first<'a>(table: &[u8], at: &'a [u8]) -> Option<(&'a str, u64)> 
     Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, !u64::from_be_bytes(*inverted)))
 }
 
-/// Returns the common prefix of the versions of `key` in `table`, which is [`REFUSED`] or [`UNFINISHED`].
+/// Returns the common prefix of the versions of `key` in `table`, which is one of [`UNCOMMITTED`].
 pub(crate) fn uncommitted_versions(table: &[u8], key: &str) -> Bytes {
     [table, key.as_bytes(), &[0]].concat().into()
 }
@@ -321,7 +327,7 @@ pub(crate) fn uncommitted_version(table: &[u8], key: &str, index: u64) -> Bytes 
 
 /// Splits the store key of a refused or unfinished version into the user's key and the log index.
 pub(crate) fn parse_uncommitted_version(at: &[u8]) -> Option<(&str, u64)> {
-    let (key, index) = at.strip_prefix(REFUSED).or_else(|| at.strip_prefix(UNFINISHED))?.split_last_chunk()?;
+    let (key, index) = UNCOMMITTED.into_iter().find_map(|table| at.strip_prefix(table))?.split_last_chunk()?;
     Some((std::str::from_utf8(key.strip_suffix(&[0])?).ok()?, u64::from_be_bytes(*index)))
 }
 

@@ -106,7 +106,7 @@ impl State<'_> {
             Ok(())
         })?;
         self.each(&keys::named(keys::UNFINISHED, prefix), |at, found| {
-            usage = usage.plus(Usage::of(Some(&Version::decode(at, found)?.entry)));
+            usage = usage.plus(Version::decode(at, found)?.charge());
             Ok(())
         })?;
         // The first batch of a rename has charged all its keys to their new quotas.

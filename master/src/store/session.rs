@@ -12,7 +12,7 @@ use super::concat::concat;
 use super::{COMMAND_LIMIT_BYTES, Command, Expected, ReadError, Versioned, View};
 
 /// Placeholder version of a value that the session has written but not committed.
-const UNCOMMITTED: u64 = u64::MAX;
+pub(crate) const UNCOMMITTED: u64 = u64::MAX;
 
 /// An optimistic transaction: buffered writes over a [`View`], visible only to this session until they are committed.
 ///

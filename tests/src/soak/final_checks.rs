@@ -68,6 +68,8 @@ pub(super) fn run(testbed: &Testbed, client: &Client, has_queue: bool) -> Vec<Fi
         check_fsck(testbed, &["--deep"]).map(drop)
     });
     let unprocessed = if has_queue { queue::check(testbed, client) } else { Vec::new() };
+    // The status omits a deleted version, which stays for as long as its killed mount has a session.
+    open_files::discard_unfinished_versions(testbed);
     thread::scope(|scope| {
         for mount in Place::MOUNTS {
             let roots = &roots;
@@ -76,7 +78,6 @@ pub(super) fn run(testbed: &Testbed, client: &Client, has_queue: bool) -> Vec<Fi
         let _: Recorded = tenant_client::delete_all(client);
         let _: Recorded = delete_everything(client);
     });
-    open_files::discard_unfinished_versions(testbed);
     drop_history(testbed);
     // Keep the mounts running: space must be reclaimed without unmounting.
     check(FindingKind::LeakedSpace, "empty nodes after all keys, versions and snapshots were deleted", &|| {

@@ -1,6 +1,6 @@
-use cairn_proto::records::{Key, KeyEntry, Precondition, StampedEntry};
-use cairn_proto::wire;
+use cairn_proto::records::{Key, KeyEntry, Precondition, StampedEntry, UserAttributes};
 use cairn_proto::wire::history_client::HistoryClient;
+use cairn_proto::wire::{self, UnfinishedSelection};
 
 use crate::client::Client;
 use crate::error::ClientError;
@@ -38,6 +38,23 @@ pub struct KeyVersion {
     /// The origin of the change that ended it. Set only by [`Client::all_versions`].
     #[doc(hidden)]
     pub ended_by: Option<wire::Origin>,
+    /// Present in an unfinished version.
+    #[doc(hidden)]
+    pub unfinished: Option<Box<UnfinishedDetails>>,
+}
+
+/// The facts that only an unfinished version has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct UnfinishedDetails {
+    /// The log index since which the version has had its key.
+    pub named_index: u64,
+    /// Whether the version was replaced or deleted, so that only the history or a snapshot keeps it.
+    pub is_former: bool,
+    /// The key's current entry. Set only by [`FormerKeys::Abandoned`].
+    pub file: Option<StampedEntry>,
+    /// Set only by [`FormerKeys::OpenAt`].
+    pub user_attributes: UserAttributes,
 }
 
 /// The keys that [`Client::former_keys`] lists.
@@ -50,8 +67,15 @@ pub enum FormerKeys {
     WithVersions,
     /// Keys that have refused versions, each with the oldest of them.
     WithRefusedVersions,
-    /// Keys that have unfinished versions, each with the oldest of them.
+    /// Keys that have unfinished versions, each with one of them.
     WithUnfinishedVersions,
+    /// Keys that have unfinished versions whose writers have left, each with the newest of them.
+    Abandoned,
+    /// Like [`Self::Abandoned`], for the keys that do not exist. Includes the unfinished versions that were deleted, and
+    /// omits those that were saved or deleted up to this log index.
+    UnfinishedWithoutFile(u64),
+    /// All unfinished versions that the snapshot with this log index holds. A key may have several.
+    OpenAt(u64),
 }
 
 /// One page of keys, each with its newest former version.
@@ -64,13 +88,42 @@ pub struct VersionPage {
     pub continue_after: Option<Key>,
 }
 
+impl UnfinishedDetails {
+    fn from_wire(key: &Key, details: wire::UnfinishedDetails) -> Result<Box<Self>, ClientError> {
+        let wire::UnfinishedDetails { named_index, is_former, file, user_attributes } = details;
+        let file = file.map(|file| checked_entry(key.as_str(), Some(file))).transpose()?.map(|(_, file)| file);
+        let user_attributes = UserAttributes::try_from(user_attributes.unwrap_or_default())
+            .map_err(|refusal| ClientError::from_refusal("list the history", refusal))?;
+        Ok(Box::new(Self { named_index, is_former, file, user_attributes }))
+    }
+}
+
 impl KeyVersion {
+    /// Returns whether this is an unfinished version that only the history or a snapshot keeps.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_former_unfinished(&self) -> bool {
+        self.unfinished.as_ref().is_some_and(|details| details.is_former)
+    }
+
+    /// Returns the log indexes whose directories protected a refused or unfinished version. They are never empty.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn uncommitted_span(&self) -> std::ops::Range<u64> {
+        let start = self.unfinished.as_ref().map_or(self.since_index, |details| details.named_index);
+        start..self.until_index.unwrap_or_default().max(start + 1)
+    }
+
     fn all_from_wire(versions: Vec<wire::KeyVersion>) -> Result<Vec<Self>, ClientError> {
         let checked = |version: wire::KeyVersion| {
             let end = version.end();
             let (key, entry) = checked_entry(&version.key, version.entry)?;
             let ended_at_ms = (version.until_index != 0).then_some(version.ended_at_ms);
             Ok(Self {
+                unfinished: version
+                    .unfinished
+                    .map(|details| UnfinishedDetails::from_wire(&key, details))
+                    .transpose()?,
                 key,
                 entry,
                 since_index: version.since_index,
@@ -141,7 +194,8 @@ impl Client {
 
     /// Looks up the blob of a listed version. Returns `None` once it has been collected.
     pub async fn look_up_version(&self, version: &KeyVersion) -> Result<Option<FoundBlob>, ClientError> {
-        self.look_up_blob(version.entry.entry).await
+        let user_attributes = version.unfinished.as_ref().map_or_default(|details| details.user_attributes.clone());
+        Ok(self.look_up_blob(version.entry.entry).await?.map(|found| found.replacing_user_attributes(user_attributes)))
     }
 
     /// Lists one page of the keys in `selection` that match `pattern`.
@@ -152,19 +206,33 @@ impl Client {
         start_after: Option<&Key>,
     ) -> Result<VersionPage, ClientError> {
         const OPERATION: &str = "list the history";
-        let (after_index, all_keys, refused) = match selection {
-            FormerKeys::DeletedAfter(index) => (index, false, false),
-            FormerKeys::WithVersions => (0, true, false),
-            FormerKeys::WithRefusedVersions | FormerKeys::WithUnfinishedVersions => (0, true, true),
-        };
         let mut list = self.connection.list_request(pattern, start_after, KEYS_PER_PAGE);
         let filter = KeyFilter::widen(&mut list.pattern)?;
-        let unfinished = selection == FormerKeys::WithUnfinishedVersions;
-        let request = wire::ListDeletedRequest { list: Some(list), after_index, all_keys, refused, unfinished };
+        let refused = wire::ListDeletedRequest { all_keys: true, refused: true, ..Default::default() };
+        let unfinished = |selection: UnfinishedSelection, after_index| wire::ListDeletedRequest {
+            unfinished: true,
+            selection: selection.into(),
+            after_index,
+            ..refused.clone()
+        };
+        let request = match selection {
+            FormerKeys::DeletedAfter(after_index) => wire::ListDeletedRequest { after_index, ..Default::default() },
+            FormerKeys::WithVersions => wire::ListDeletedRequest { all_keys: true, ..Default::default() },
+            FormerKeys::WithRefusedVersions => refused,
+            FormerKeys::WithUnfinishedVersions => unfinished(UnfinishedSelection::Any, 0),
+            FormerKeys::Abandoned => unfinished(UnfinishedSelection::Abandoned, 0),
+            FormerKeys::UnfinishedWithoutFile(after_index) => unfinished(UnfinishedSelection::WithoutFile, after_index),
+            FormerKeys::OpenAt(index) => {
+                list.at_index = index;
+                unfinished(UnfinishedSelection::Held, 0)
+            }
+        };
+        let request = wire::ListDeletedRequest { list: Some(list), ..request };
         let mut page = self.connection.overview(OPERATION, HistoryClient::LIST_DELETED, request).await?;
-        page.versions.retain(|version| {
-            filter.accepts(&version.key) && unfinished == (version.end() == wire::VersionEnd::Unfinished)
-        });
+        // A master that sends no details has ignored the selection, and also lists the versions of running writers.
+        let needs_details = matches!(selection, FormerKeys::Abandoned | FormerKeys::UnfinishedWithoutFile(_));
+        page.versions
+            .retain(|version| filter.accepts(&version.key) && (version.unfinished.is_some() || !needs_details));
         Ok(VersionPage {
             versions: KeyVersion::all_from_wire(page.versions)?,
             continue_after: optional_key(page.continue_after)?,

@@ -72,6 +72,11 @@ impl Drop for BlobHold {
 }
 
 impl FoundBlob {
+    /// Sets the extended attributes, which a lookup by blob id does not return.
+    pub(crate) fn replacing_user_attributes(self, user_attributes: UserAttributes) -> Self {
+        Self { user_attributes, ..self }
+    }
+
     /// Returns the key's entry at the time of the lookup.
     pub fn entry(&self) -> &KeyEntry {
         &self.stamped.entry

@@ -46,12 +46,17 @@ impl SpaceUsage {
             expendable_bytes: held_bytes,
             trimmable_bytes: 0,
         };
-        let mut count = Count { state, snapshots: Snapshots::read(&state)?, users: HashMap::new(), usage };
+        let snapshots = Snapshots::read(&state)?;
+        let has_former_unfinished =
+            snapshots.iter().next().is_some() && !state.page(keys::FORMER_UNFINISHED, &[], 1)?.is_empty();
+        let mut count = Count { state, snapshots, has_former_unfinished, users: HashMap::new(), usage };
         if count.snapshots.iter().next().is_some() {
-            state.each(keys::HISTORY, |at, found| {
-                let version = Version::decode(at, found).map_err(StateError::from);
-                unless_damaged(version.and_then(|version| count.visit_version(&version))).map(drop)
-            })?;
+            for table in [keys::HISTORY, keys::FORMER_UNFINISHED] {
+                state.each(table, |at, found| {
+                    let version = Version::decode(at, found).map_err(StateError::from);
+                    unless_damaged(version.and_then(|version| count.visit_version(&version))).map(drop)
+                })?;
+            }
         }
         let shared = vec![Index::SharedSegments.prefix(&[]), Bytes::from_static(keys::PAGE_USES)];
         each_listed_segment(state, shared, [], |id| unless_damaged(count.visit_shared(id)).map(drop))?;
@@ -109,6 +114,7 @@ type User = Option<(Account, Rc<[Extent]>)>;
 struct Count<'a> {
     state: State<'a>,
     snapshots: Snapshots,
+    has_former_unfinished: bool,
     /// The users by whether they are pages, and by id.
     users: HashMap<(bool, [u8; 16]), User>,
     usage: SpaceUsage,
@@ -140,6 +146,12 @@ impl Count<'_> {
     /// Returns the latest version of a deleted blob that a snapshot holds. The blob had `known_key` at some time.
     fn held_version(&self, record: &BlobRecord, known_key: &str) -> Result<Option<Version>, StateError> {
         let BlobState::Deleted { index: deleted, .. } = record.blob.state else { return Ok(None) };
+        for key in [record.last_key(), &record.blob.key].into_iter().filter(|_| self.has_former_unfinished) {
+            let is_held = |it: &Version| it.entry.entry.blob == record.blob.id && self.snapshots.hold(it);
+            if let Some(version) = self.state.former_unfinished_versions(key.as_str())?.into_iter().find(is_held) {
+                return Ok(Some(version));
+            }
+        }
         for snapshot in self.snapshots.iter().rev().filter(|snapshot| snapshot.index < deleted) {
             let moves = self.state.moves(record.blob.id, record.file, 0..deleted, usize::MAX)?;
             let former = moves.iter().map(|former| former.key.as_str());

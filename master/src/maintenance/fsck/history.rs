@@ -12,11 +12,11 @@ use crate::state::{State, keys};
 
 /// Returns the prefix of the former, the refused or the unfinished versions, whichever contains the store key `at`.
 fn table_of(at: &[u8]) -> &'static [u8] {
-    [keys::REFUSED, keys::UNFINISHED].into_iter().find(|table| at.starts_with(table)).unwrap_or(keys::HISTORY)
+    keys::UNCOMMITTED.into_iter().find(|table| at.starts_with(table)).unwrap_or(keys::HISTORY)
 }
 
 /// Checks that each version has a blob that counts it, and a place in the timeline, without which it never expires.
-/// An unfinished version needs no such place.
+/// An unfinished version needs such a place only as a former one.
 pub(super) fn check_versions(state: &State<'_>, start: &[u8]) -> Result<CheckedPage, StateError> {
     let page = state.page(table_of(start), start, RECORDS_PER_PAGE)?;
     let mut checked = CheckedPage::of(&page);
@@ -50,7 +50,7 @@ fn check_version(state: &State<'_>, version: &Version, ended: &HashSet<String>) 
     let fault = match state.blob(blob)? {
         None => "points at a blob without a record",
         Some(found) if found.record.versions == 0 => "points at a blob that counts no versions",
-        Some(_) if version.save.is_none() && !ended.contains(&key) => {
+        Some(_) if version.uncommitted_table() != Some(keys::UNFINISHED) && !ended.contains(&key) => {
             "is missing from the timeline and will not expire"
         }
         Some(_) => return Ok(None),

@@ -25,11 +25,12 @@ use crate::state::{State, Stored, damaged, decode, decode_blob, decode_segment, 
 use crate::store::View;
 
 /// The tables that have counts or references.
-const TABLES: [&[u8]; 9] = [
+const TABLES: [&[u8]; 10] = [
     keys::KEYS,
     keys::HISTORY,
     keys::REFUSED,
     keys::UNFINISHED,
+    keys::FORMER_UNFINISHED,
     keys::OBJECTS,
     keys::BLOBS,
     keys::PAGES,

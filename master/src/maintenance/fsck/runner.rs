@@ -107,8 +107,9 @@ impl FsckRun {
         }
         check_all(&view, keys::PAGES, check_pages, reporter, |_, _| ()).await?;
         check_all(&view, keys::HISTORY, check_versions, reporter, |_, _| ()).await?;
-        check_all(&view, keys::REFUSED, check_versions, reporter, |_, _| ()).await?;
-        check_all(&view, keys::UNFINISHED, check_versions, reporter, |_, _| ()).await?;
+        for table in keys::UNCOMMITTED {
+            check_all(&view, table, check_versions, reporter, |_, _| ()).await?;
+        }
         check_all(&view, keys::OBJECTS, check_objects, reporter, |progress, count| progress.object_versions += count)
             .await?;
         check_all(&view, keys::OBJECT_HEADS, check_heads, reporter, |_, _| ()).await?;

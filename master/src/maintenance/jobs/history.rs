@@ -1,11 +1,13 @@
 //! The job that keeps the history within its period and the free space, and thins out files that change often.
 
+mod excess;
 mod expiry;
 mod lost;
 mod space;
 #[cfg(test)]
 mod tests;
 mod thinning;
+mod unfinished;
 mod uploads;
 
 use std::collections::BTreeSet;
@@ -17,11 +19,13 @@ use cairn_proto::wire::StatusScope;
 use tokio::time::Instant;
 use tonic::async_trait;
 
+use excess::ExcessVersions;
 use expiry::{DROPS_PER_SWEEP, SweepLimit, Swept, plan_sweep};
 use lost::LostVersions;
 pub(crate) use space::history_reserve_bytes;
 use space::{HistorySize, Pacing, Shortfall};
 use thinning::{DROPS_PER_COMMAND, RECENT_PERIOD, RECENT_VERSIONS_LIMIT, plan_thinning};
+use unfinished::UnfinishedUpkeep;
 use uploads::UploadCleanup;
 
 use super::Repair;
@@ -58,6 +62,8 @@ pub(crate) struct HistoryUpkeep {
     pacing: Pacing,
     lost: LostVersions,
     uploads: UploadCleanup,
+    unfinished: UnfinishedUpkeep,
+    excess: ExcessVersions,
     /// The last time at which a sweep released data. That of an earlier master counts as the time of the election.
     released_at: Instant,
     /// The log indexes up to which keys have been thinned after a change, and again when it was no longer recent. A key
@@ -80,6 +86,8 @@ impl HistoryUpkeep {
             unswept: FirstRecord::new(&context.ledger, keys::TIMELINE),
             oldest_deletion: FirstRecord::new(&context.ledger, keys::DELETED),
             uploads: UploadCleanup::new(&context.ledger),
+            unfinished: UnfinishedUpkeep::new(context.clone()),
+            excess: ExcessVersions::new(context.ledger.clone()),
             figures,
             released_at: context.clock.now(),
             pacing: Pacing::default(),
@@ -99,6 +107,7 @@ impl HistoryUpkeep {
             commands.reclaim().set_possible(!commands.guard().is_older());
             return Ok(());
         }
+        self.unfinished.round().await?;
         self.sweep(SweepLimit::expired(self.period()?)).await?;
         self.free_space().await?;
         self.thin().await?;
@@ -189,20 +198,25 @@ impl HistoryUpkeep {
                 tracing::warn!(versions, "dropped the oldest history because the masters' disks are nearly full");
             }
         }
+        let excess_bytes = if shortfall.exists() { self.excess.bytes(now).await? } else { 0 };
+        let history = history.map(|size| size.plus(excess_bytes));
         if let Some(bytes) = self.pacing.next_step(now, shortfall, is_collecting)
             && shortfall.is_relieved_by(history)
         {
             let swept = self.sweep(SweepLimit { bytes, ..limit }).await?;
             if swept.bytes > 0 {
-                self.pacing.record_step(now, shortfall);
                 tracing::info!(bytes = swept.bytes, "dropped the oldest history because space is short");
+            }
+            if self.excess.release(now, bytes.saturating_sub(swept.bytes)).await? || swept.bytes > 0 {
+                self.pacing.record_step(now, shortfall);
             }
         }
         let is_kept = shortfall.exceeds(history);
         self.context.nodes.commands().reclaim().set_kept_index(if is_kept { counted_index } else { 0 });
         let swept_index = Horizon::read(&State(self.context.ledger.view()?.as_ref()))?.swept_index;
         let is_deleting = swept_index > 0 && self.context.clock.now() < self.released_at + DELETION_WAIT;
-        let is_possible = is_deleting || (!is_kept && self.can_sweep(min_age)?);
+        let is_deleting = is_deleting || self.excess.released_at.is_some_and(|time| now < time + DELETION_WAIT);
+        let is_possible = is_deleting || (!is_kept && (excess_bytes > 0 || self.can_sweep(min_age)?));
         self.context.nodes.commands().reclaim().set_possible(is_possible);
         Ok(())
     }

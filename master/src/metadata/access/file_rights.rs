@@ -43,6 +43,9 @@ pub(crate) fn may_read_blob(state: &State<'_>, grants: &[Grant], record: &BlobRe
         return Ok(true);
     }
     // A snapshot may hold a version from before the one that ended with the rename.
-    Ok(may_read(first_key)
-        && state.versions(first_key, u64::MAX, EXAMINED_LIMIT)?.iter().any(|version| version.entry.entry.blob == id))
+    if !may_read(first_key) {
+        return Ok(false);
+    }
+    let held = [state.versions(first_key, u64::MAX, EXAMINED_LIMIT)?, state.former_unfinished_versions(first_key)?];
+    Ok(held.iter().flatten().any(|version| version.entry.entry.blob == id))
 }

@@ -142,7 +142,7 @@ pub(crate) fn plan_change_names(
     Ok(wire::ChangeNamesResponse { refused, applied_index: 0 })
 }
 
-/// Removes a key and marks its blob deleted. Fails for a marker that protects files.
+/// Removes a key with its unfinished versions, and marks its blob deleted. Fails for a marker that protects files.
 pub(crate) fn plan_delete(
     session: &mut StoreSession,
     key: &Key,
@@ -150,6 +150,9 @@ pub(crate) fn plan_delete(
     key_changes: &mut KeyChanges,
 ) -> Result<wire::DeleteResponse, Failure> {
     let Some(old) = State(session).stamped_entry(key)? else {
+        if precondition == Precondition::None && key_changes.delete_missing(session, key)? {
+            return Ok(wire::DeleteResponse::default());
+        }
         return Err(Refusal::KeyNotFound { key: key.to_string() }.into());
     };
     State(session).through_recoding(precondition, Some(&old.entry))?.check(key, Some(&old.entry))?;

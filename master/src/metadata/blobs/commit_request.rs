@@ -8,6 +8,7 @@ use cairn_proto::records::{
 };
 use cairn_proto::{Refusal, wire};
 
+use super::unfinished::normalize_import;
 use super::versions::normalize_commit;
 use crate::state::blob_record::BlobRecord;
 
@@ -162,6 +163,7 @@ impl TryFrom<wire::CommitBlobRequest> for CommitRequest {
     type Error = Refusal;
 
     fn try_from(mut request: wire::CommitBlobRequest) -> Result<Self, Refusal> {
+        normalize_import(&mut request);
         normalize_commit(&mut request)?;
         let invalid = |why: String| Refusal::InvalidRequest { why };
         for (what, count, limit) in [

@@ -72,7 +72,7 @@ impl Holders {
         state: State<'_>,
         snapshots: &'a Snapshots,
     ) -> Result<Vec<&'a Snapshot>, StateError> {
-        let mut spans: Vec<_> = self.versions.iter().map(|it| (&it.key, it.since..it.until)).collect();
+        let mut spans: Vec<_> = self.versions.iter().map(|it| (&it.key, it.span())).collect();
         if let Some((key, _)) = &self.current {
             spans.push((key, state.current_since(&keys::key(key))?.unwrap_or(0)..u64::MAX));
         }
@@ -100,7 +100,7 @@ fn versions_of(state: State<'_>, record: &BlobRecord, latest_key: &Key) -> Resul
         && let Some(key) = pending.pop()
     {
         if visited.insert(key.clone()) {
-            let uncommitted = [keys::REFUSED, keys::UNFINISHED].map(|table| keys::uncommitted_versions(table, &key));
+            let uncommitted = keys::UNCOMMITTED.map(|table| keys::uncommitted_versions(table, &key));
             for prefix in [keys::versions(&key)].into_iter().chain(uncommitted) {
                 state.each(&prefix, |at, stored| add(at, stored).map(|total| count = total))?;
             }

@@ -1,15 +1,18 @@
 //! The only way in which a command changes the entries of keys. It keeps the blobs' states, the file index, the
-//! history, the versions of objects, the queues and the usage of quotas consistent with those entries.
+//! history, the versions of objects, the unfinished versions, the queues and the usage of quotas consistent with those
+//! entries.
 
 mod history;
 mod moves;
+mod name_events;
 mod objects;
 mod queues;
 mod recoding;
+mod unfinished;
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cairn_proto::ids::{BlobId, SessionId};
@@ -17,8 +20,11 @@ use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UploadKey, Us
 use cairn_proto::{Origin, Refusal, wire};
 
 use self::moves::BlobChange;
+use self::name_events::NameEvent;
+pub(crate) use self::name_events::skip_if_damaged;
 use self::queues::FileChange;
 pub(crate) use self::queues::{enters_queue, is_queueable, queues_of_key};
+use self::unfinished::UnfinishedChanges;
 use super::user_attributes::inherited_user_attributes;
 use crate::clock::WallClock;
 use crate::metadata::access::{RemovalCause, RemovedBlob};
@@ -93,6 +99,11 @@ pub(crate) struct KeyChanges {
     file_changes: BTreeMap<(Key, u64), FileChange>,
     /// The changes that may leave a blob outside its pool.
     blob_changes: BTreeMap<BlobId, BlobChange>,
+    /// The changes that unfinished versions follow, in their order.
+    name_events: Vec<NameEvent>,
+    unfinished: UnfinishedChanges,
+    /// The keys whose refused or former unfinished versions the timeline must list.
+    listed: BTreeSet<Key>,
     /// Whether the command writes records that clients omit when they size their batches.
     needs_large_limit: bool,
     /// The size at which planning stops with [`Failure::TooLarge`].
@@ -136,6 +147,9 @@ impl KeyChanges {
             open_blob: None,
             file_changes: BTreeMap::new(),
             blob_changes: BTreeMap::new(),
+            name_events: Vec::new(),
+            unfinished: UnfinishedChanges::default(),
+            listed: BTreeSet::new(),
             needs_large_limit: false,
             size_limit_bytes: PREFIX_COMMAND_LIMIT_BYTES,
             index_bytes: 0,
@@ -235,7 +249,8 @@ impl KeyChanges {
             self.check_bucket_may_end(session, update)?;
         }
         let mut accounts = BTreeMap::new();
-        let usage = self.checked_usage(session, updates, edits, &mut accounts)?;
+        let kept: Vec<_> = edits.iter().map(|edit| (edit.key(), edit.usage())).collect();
+        let usage = self.checked_usage(session, updates, &kept, &mut accounts)?;
         let keeps_key = |blob| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.blob == blob));
         let keeps_file = |file| updates.iter().any(|update| update.new.is_some_and(|new| new.entry.file == file));
         let old_entries = || updates.iter().filter_map(|update| Some((update.key, update.old?.entry)));
@@ -291,12 +306,14 @@ impl KeyChanges {
         self.quotas.extend(usage);
         self.note_for_queues(updates, edits);
         self.note_for_moves(updates);
+        self.note_for_unfinished(updates, cause);
         Ok(())
     }
 
-    /// Counts entries that no key points at in the command's usage. Fails if they add to a quota that is then exceeded.
-    pub(super) fn count_usage(&mut self, session: &StoreSession, updates: &[KeyUpdate<'_>]) -> Result<(), Failure> {
-        let usage = self.checked_usage(session, updates, &[], &mut BTreeMap::new())?;
+    /// Counts a `change` of the versions of `key` in the command's usage. Fails if it adds to a quota that is then
+    /// exceeded.
+    pub(super) fn count_usage(&mut self, session: &StoreSession, key: &Key, change: Usage) -> Result<(), Failure> {
+        let usage = self.checked_usage(session, &[], &[(key, change)], &mut BTreeMap::new())?;
         self.quotas.extend(usage);
         Ok(())
     }
@@ -307,13 +324,14 @@ impl KeyChanges {
         if is_covered { Err(Refusal::renaming(0)) } else { Ok(()) }
     }
 
-    /// Returns the quotas that `updates` and `edits` affect, with the command's change of usage including them. Fails
-    /// if they add to a quota that is then exceeded. Adds the changed accounts of uploads to `accounts`.
+    /// Returns the quotas that `updates` and the changes of `versions` affect, with the command's change of usage
+    /// including them. Fails if they add to a quota that is then exceeded. Adds the changed accounts of uploads to
+    /// `accounts`.
     fn checked_usage<'a>(
         &self,
         session: &StoreSession,
         updates: &[KeyUpdate<'a>],
-        edits: &[VersionEdit],
+        versions: &[(&Key, Usage)],
         accounts: &mut BTreeMap<&'a str, UploadAccount>,
     ) -> Result<BTreeMap<String, (wire::Quota, Usage)>, Failure> {
         let mut affected = BTreeMap::new();
@@ -329,8 +347,8 @@ impl KeyChanges {
             }
             Ok(())
         };
-        for edit in edits {
-            count(edit.key().as_str(), edit.usage())?;
+        for (key, change) in versions {
+            count(key.as_str(), *change)?;
         }
         for update in updates {
             let change = Usage::of(update.new.as_ref()).minus(Usage::of(update.old.as_ref()));
@@ -381,7 +399,8 @@ impl KeyChanges {
     }
 
     fn finish(mut self, session: &mut StoreSession) -> Result<(), Failure> {
-        if self.rules.keeps_history && !self.changed.is_empty() {
+        self.follow_name_events(session)?;
+        if self.rules.keeps_history {
             self.record_history(session)?;
         }
         for (id, record) in &mut self.blobs {
@@ -399,6 +418,7 @@ impl KeyChanges {
         for (quota, change) in self.quotas.values() {
             add_usage(session, quota, *change);
         }
+        self.record_moved_charges(session)?;
         self.record_in_queues(session)?;
         self.record_moves(session)?;
         self.check_size(session)?;

@@ -1,8 +1,11 @@
+mod unfinished;
+
 use cairn_proto::records::{KEY_LIMIT_BYTES, Key, NamePacker, Pattern, UploadKey, VersionedPoint};
 use cairn_proto::wire::VersionEnd;
 use cairn_proto::{Refusal, wire};
 use prost::Message;
 
+pub(super) use self::unfinished::list_unfinished;
 use super::key_scan::{EntryCursor, VersionCursor};
 use crate::metadata::listed_entry::{ListedEntry, add_name, lists_names};
 use crate::metadata::listing::date_versions;
@@ -187,12 +190,9 @@ pub(crate) fn list_deleted(
     Ok(wire::ListDeletedResponse { versions, continue_after })
 }
 
-/// Lists one page of the matching keys that have refused or unfinished versions in `table`, each with the oldest of them.
-pub(super) fn list_uncommitted(
-    state: &State<'_>,
-    table: &[u8],
-    request: &ListRequest,
-) -> Result<wire::ListDeletedResponse, StateError> {
+/// Lists one page of the matching keys that have refused versions, each with the oldest of them.
+pub(super) fn list_refused(state: &State<'_>, request: &ListRequest) -> Result<wire::ListDeletedResponse, StateError> {
+    let table = keys::REFUSED;
     let prefix = [table, request.pattern.literal_prefix().as_bytes()].concat();
     let after = |key: &str| keys::end_of(&keys::uncommitted_versions(table, key)).to_vec();
     let (mut page, mut start) = (Page::new(request), after(&request.start_after).max(prefix.clone()));

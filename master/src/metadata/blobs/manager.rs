@@ -11,14 +11,14 @@ use super::border;
 use super::change_names::required_attributes;
 use super::commit::check_requirements;
 use super::lifecycle::plan_advance_pass;
-use super::list::list_uncommitted;
+use super::list::{list_refused, list_unfinished};
 use super::namesake::check_no_namesake;
 use super::publication::{plan_commit_acl, plan_set_public};
 use super::purge::{plan_purged_key, purge_versions};
 use super::refused::plan_refused_version;
 use super::rename::{lacks_attributes, wait_for_attributes};
 use super::restore::{RestoreRequest, check_parents, plan_restore};
-use super::unfinished::{plan_discard, plan_replacement, plan_save};
+use super::unfinished::{normalize_import, plan_discard, plan_replacement, plan_save};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
 use super::versions::check_version_request;
 use super::{
@@ -30,13 +30,13 @@ use crate::clock::WallClock;
 use crate::cluster::context::Context;
 use crate::cluster::transactions::TransactionTable;
 use crate::metadata::access::log_removals;
+use crate::state::State;
 use crate::state::blob_record::BlobRecord;
 use crate::state::buckets::write_public;
 use crate::state::failure::Failure;
 use crate::state::format::{OPEN_FILES_FORMAT, is_usable, plan_use};
 use crate::state::history::UNFINISHED_FORMAT;
 use crate::state::ledger::{Reply, RequestId};
-use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Handles requests that read or change keys and blobs.
@@ -107,6 +107,7 @@ impl Blobs {
         let excludes_namesake = request.excludes_namesake;
         let (keeps_refused, publishes) = (request.keeps_refused, request.publishes);
         let (was_accepted, stays_open) = (request.was_accepted, request.stays_open);
+        let writer = (!normalize_import(&mut request)).then_some(id.client);
         let (saves_unfinished, replaced) = (request.saves_unfinished, request.replaces_unfinished.take());
         if (keeps_refused || saves_unfinished) && !before.is_empty() {
             return Err(Refusal::invalid("cannot combine a refused or unfinished version with other changes").into());
@@ -132,10 +133,13 @@ impl Blobs {
             if was_accepted {
                 key_changes.allow_overdraft();
             }
-            plan_replacement(session, replaced.as_ref(), id.client, key_changes)?;
+            if saves_unfinished && key_changes.track_unfinished(session, &self.context.ledger.member_formats())? {
+                key_changes.ignore_quota_limits();
+            }
+            plan_replacement(session, replaced.as_ref(), (id.client, self.rights.as_ref()), key_changes)?;
             if saves_unfinished {
                 plan_use(session, UNFINISHED_FORMAT, &self.context.ledger.member_formats(), "saving an open file")?;
-                let reply = plan_save(session, &current, &context, key_changes)?;
+                let reply = plan_save(session, &current, &context, writer, key_changes)?;
                 return Ok(wire::CommitBlobResponse { moved_to: moved_to(&request, &current), ..reply });
             }
             if keeps_refused {
@@ -378,11 +382,11 @@ impl Blobs {
         request: wire::DiscardUnfinishedRequest,
     ) -> Result<wire::DiscardUnfinishedResponse, Failure> {
         let id = RequestId::try_from(request.request)?;
-        let plan = |session: &mut StoreSession| {
-            let existed = plan_discard(session, &request, id.client, rights.as_ref())?;
+        let plan = |session: &mut StoreSession, key_changes: &mut KeyChanges| {
+            let existed = plan_discard(session, &request, (id.client, rights.as_ref()), key_changes)?;
             Ok(wire::DiscardUnfinishedResponse { existed, applied_index: 0 })
         };
-        self.context.ledger.transact_once(id, plan).await
+        self.change_keys(id, plan).await
     }
 
     /// Deletes a key if it exists, and drops its history and its unlocked versions.
@@ -469,21 +473,23 @@ impl Blobs {
         self.context.ledger.scan_keys(request.min_applied_index, move |state| list(state, &checked)).await
     }
 
-    /// Lists deleted keys.
+    /// Lists deleted keys. `is_silent` is true of a session that has ended, or whose heartbeats are overdue.
     pub(crate) async fn list_deleted(
         &self,
         request: wire::ListDeletedRequest,
+        is_silent: impl Fn(SessionId) -> bool + Send + 'static,
     ) -> Result<wire::ListDeletedResponse, Failure> {
-        let wire::ListDeletedRequest { list, after_index, all_keys, refused, unfinished } = request;
+        let selection = request.selection();
+        let wire::ListDeletedRequest { list, after_index, all_keys, refused, unfinished, .. } = request;
         let list = list.unwrap_or_default();
         let checked = ListRequest::try_from(&list)?;
         if refused {
-            let table = if unfinished { keys::UNFINISHED } else { keys::REFUSED };
-            return self
-                .context
-                .ledger
-                .scan_keys(list.min_applied_index, move |state| Ok(list_uncommitted(state, table, &checked)?))
-                .await;
+            let read = move |state: &State<'_>| {
+                let unfinished =
+                    unfinished.then(|| list_unfinished(state, &checked, selection, after_index, is_silent));
+                Ok(unfinished.unwrap_or_else(|| list_refused(state, &checked))?)
+            };
+            return self.context.ledger.scan_keys(list.min_applied_index, read).await;
         }
         self.context
             .ledger

@@ -212,7 +212,7 @@ fn plan_batch(session: &mut StoreSession, batch: &[Listed<'_>]) -> Result<BTreeM
         let Some(version) = State(session).stored_version(&listed.store_key())? else { continue };
         if snapshots.hold(&version) {
             purged.held += 1;
-            purged.holders.extend(snapshots.holding(key, version.since..version.until).map(|one| one.name.clone()));
+            purged.holders.extend(snapshots.holding(key, version.span()).map(|one| one.name.clone()));
         } else {
             release_usage(session, &version)?;
             version.plan_drop(session)?;

@@ -11,16 +11,16 @@ use super::sources::check_sources;
 use super::{CommitContext, CommitRequest, KeyChanges};
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::Failure;
-use crate::state::history::{TimelineRecord, Version, history_period};
+use crate::state::history::{Version, history_period};
 use crate::state::key_rules::KeyRules;
 use crate::state::overwrite::Overwrite;
 use crate::state::{State, encode, keys};
-use crate::store::{StoreSession, View};
+use crate::store::StoreSession;
 
 /// Number of refused versions of one key at which a new one displaces the oldest.
 const REFUSED_VERSIONS_LIMIT: usize = 32;
 
-/// Plans the records of a refused version. `now_ms` must have been read after the session's view was opened.
+/// Plans the records of a refused version.
 pub(super) fn plan_refused_version(
     session: &mut StoreSession,
     request: &CommitRequest,
@@ -48,9 +48,7 @@ pub(super) fn plan_refused_version(
     }
     version.write(session);
     key_changes.note_version(key, request.blob);
-    let (planned_on, ended) = (session.applied_index(), vec![key.to_string()]);
-    let timeline = TimelineRecord { at_ms: now_ms, planned_on, ended, ..TimelineRecord::default() };
-    session.put_at_index(keys::TIMELINE, encode(&timeline));
+    key_changes.list_in_timeline(key);
     Ok(wire::CommitBlobResponse { entry: Some(entry.into()), ..wire::CommitBlobResponse::default() })
 }
 

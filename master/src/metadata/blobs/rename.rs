@@ -68,6 +68,7 @@ pub(crate) fn plan_rename(
         KeyUpdate { key: &request.from, old: Some(moved), new: None },
     ];
     key_changes.apply(session, &updates, RemovalCause::Rename)?;
+    key_changes.note_rename(&request.from, &request.to);
     Ok(wire::RenameResponse { entry: Some(renamed.into()), applied_index: 0 })
 }
 

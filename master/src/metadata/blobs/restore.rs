@@ -86,7 +86,12 @@ pub(super) fn plan_restore(
     }
     let absent = || Refusal::KeyNotFound { key: key.to_string() };
     let saved = if request.is_unfinished {
-        Some(state.unfinished_version(key.as_str(), request.at_index)?.ok_or_else(absent)?)
+        let former = keys::uncommitted_version(keys::FORMER_UNFINISHED, key.as_str(), request.at_index);
+        let found = match state.unfinished_version(key.as_str(), request.at_index)? {
+            None => state.stored_version(&former)?,
+            found => found,
+        };
+        Some(found.ok_or_else(absent)?)
     } else {
         None
     };
@@ -106,12 +111,17 @@ pub(super) fn plan_restore(
     let copy = CommitRequest::copy_of(key, source, &entry, user_attributes);
     let mut commit =
         CommitRequest { precondition: request.precondition, blob: request.blob, restored_file: Some(old.file), ..copy };
+    let is_missing = !State(session).exists(&keys::key(key))?;
     if let Some(saved) = &saved {
         keep_protection(&State(session), saved, &mut commit)?;
-        unfinished::plan_drop(session, saved, key_changes)?;
+        key_changes.drop_unfinished(session, saved)?;
     }
     // Under `worm`, the session that committed a blob may replace it. A restore must not grant that.
-    plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)
+    let reply = plan_commit(session, &commit, &CommitContext { client: SessionId(0), ..context.clone() }, key_changes)?;
+    if is_missing && saved.is_none() {
+        key_changes.note_restore(key, request.at_index);
+    }
+    Ok(reply)
 }
 
 /// Keeps the `commit` of an unfinished version from opening the file to more users. An existing file gets the saved

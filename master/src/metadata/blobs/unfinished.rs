@@ -1,19 +1,18 @@
 //! Unfinished versions: the saved contents of files that are still open.
 //!
-//! A save changes no key, so no listing, queue, watch or past state sees it. It is not in the timeline and never
-//! expires, so it counts against quotas like a copy of the file.
+//! A save changes no key, so no listing, queue, watch or past state sees it. `key_changes` makes it follow its key.
 
 #[cfg(test)]
 mod tests;
 
-use cairn_proto::ids::SessionId;
+use cairn_proto::ids::{BlobId, SessionId};
 use cairn_proto::records::{Key, UploadKey, Usage, parent_markers};
 use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 
 use super::commit::find_existing_commit;
 use super::refused::plan_uncommitted_blob;
-use super::{CommitContext, CommitRequest, KeyChanges, KeyUpdate};
+use super::{CommitContext, CommitRequest, KeyChanges};
 use crate::metadata::access::permits;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{Save, Version};
@@ -23,15 +22,17 @@ use crate::state::{State, keys};
 use crate::store::StoreSession;
 
 /// Number of unfinished versions of one key at which further writers cannot save.
-const VERSIONS_PER_KEY_LIMIT: usize = 256;
-/// Maximum number of unfinished versions that a status examines.
-const EXAMINED_LIMIT: usize = 16_384;
+pub(super) const VERSIONS_PER_KEY_LIMIT: usize = 256;
+/// Maximum number of abandoned versions among which a status seeks those that its sender may read.
+const LISTED_LIMIT: usize = 16_384;
 
-/// Plans the save of an unfinished version. The caller has dropped the one that it replaces.
+/// Plans the save of an unfinished version, which is abandoned without a `writer`. The caller has dropped the one that it
+/// replaces.
 pub(super) fn plan_save(
     session: &mut StoreSession,
     request: &CommitRequest,
     context: &CommitContext,
+    writer: Option<SessionId>,
     key_changes: &mut KeyChanges,
 ) -> Result<wire::CommitBlobResponse, Failure> {
     if let Some(reply) = find_existing_commit(&State(session), request)? {
@@ -51,35 +52,53 @@ pub(super) fn plan_save(
             format!("the file has {VERSIONS_PER_KEY_LIMIT} unfinished versions; discard some with cairn versions");
         return Err(Refusal::GroupRefused { why }.into());
     }
-    let save = Save { session: context.client.0, private_parents: private_parents(&view, key)? };
     let identity = (current.map_or(context.serial, |found| found.entry.file), wire::VersionEnd::Unfinished);
+    let private_parents = private_parents(&view, key)?;
     let version = plan_uncommitted_blob(session, request, context, identity, context.now_ms)?;
-    let entry = version.entry;
+    let Usage { bytes, keys } = writer.map_or_default(|_| version.growth_over(current.as_ref()));
+    let charge = key_changes.tracks_unfinished().then_some(wire::UsageGrowth { bytes, keys });
+    let save = Save { session: writer.map_or(0, |writer| writer.0), private_parents, charge, ..Save::default() };
+    let version = version.with_save(save);
     key_changes.note_version(key, request.blob);
-    key_changes.count_usage(session, &[KeyUpdate { key, old: None, new: Some(entry) }])?;
-    Version { save: Some(save), ..version }.write(session);
-    Ok(wire::CommitBlobResponse { entry: Some(entry.into()), ..wire::CommitBlobResponse::default() })
+    key_changes.count_usage(session, key, version.charge())?;
+    version.write(session);
+    Ok(wire::CommitBlobResponse { entry: Some(version.entry.into()), charged: charge, ..Default::default() })
 }
 
-/// Drops the version `id` if it still exists and `client` saved it.
+/// Turns the import of an unfinished version into a save. Returns false, and changes nothing, for any other request.
+pub(super) fn normalize_import(request: &mut wire::CommitBlobRequest) -> bool {
+    let is_import = request.imports.take_if(|import| import.is_unfinished).is_some();
+    if is_import {
+        let condition = Some(wire::precondition::Condition::Blob(request.blob.clone()));
+        (request.saves_unfinished, request.precondition) = (true, Some(wire::Precondition { condition }));
+    }
+    is_import
+}
+
+/// Returns the version `id`, under whichever key it has now.
+fn find_version(state: State<'_>, id: &wire::UnfinishedId) -> Result<Option<Version>, Failure> {
+    let found = state.unfinished_version(&id.key, id.number)?;
+    let blob = BlobId::from_wire_opt(&id.blob).map_err(Refusal::from)?.filter(|_| found.is_none());
+    match blob.map(|blob| state.blob(blob)).transpose()?.flatten() {
+        Some(blob) => Ok(state.unfinished_version(blob.record.last_key().as_str(), id.number)?),
+        None => Ok(found),
+    }
+}
+
+/// Drops the version `id` if `client` saved it. A mount that continues in a new session needs the right to delete.
 pub(super) fn plan_replacement(
     session: &mut StoreSession,
     id: Option<&wire::UnfinishedId>,
-    client: SessionId,
+    (client, rights): (SessionId, Option<&wire::Rights>),
     key_changes: &mut KeyChanges,
 ) -> Result<(), Failure> {
-    let found = id.map(|id| State(session).unfinished_version(&id.key, id.number)).transpose()?.flatten();
-    found.filter(|version| is_saved_by(version, client)).map_or(Ok(()), |own| plan_drop(session, &own, key_changes))
-}
-
-/// Drops an unfinished version, so that the rest of the command can use its share of the quotas.
-pub(super) fn plan_drop(
-    session: &mut StoreSession,
-    version: &Version,
-    key_changes: &mut KeyChanges,
-) -> Result<(), Failure> {
-    key_changes.count_usage(session, &[KeyUpdate { key: &version.key, old: Some(version.entry), new: None }])?;
-    version.plan_drop(session)?;
+    let Some(version) = id.map(|id| find_version(State(session), id)).transpose()?.flatten() else { return Ok(()) };
+    if is_saved_by(&version, client)
+        || (permits(rights, Right::Delete, version.key.as_str())
+            && version.save.unwrap_or_default().has_writer_left(State(session.view()))?)
+    {
+        key_changes.drop_unfinished(session, &version)?;
+    }
     Ok(())
 }
 
@@ -87,21 +106,22 @@ pub(super) fn plan_drop(
 pub(super) fn plan_discard(
     session: &mut StoreSession,
     request: &wire::DiscardUnfinishedRequest,
-    client: SessionId,
-    rights: Option<&wire::Rights>,
+    (client, rights): (SessionId, Option<&wire::Rights>),
+    key_changes: &mut KeyChanges,
 ) -> Result<bool, Failure> {
     let id = request.version.clone().unwrap_or_default();
-    let key = Key::try_from(id.key).map_err(Refusal::from)?;
-    let found = State(session).unfinished_version(key.as_str(), id.number)?;
-    if !permits(rights, Right::Delete, key.as_str()) && !found.as_ref().is_some_and(|it| is_saved_by(it, client)) {
-        return Err(Refusal::AccessDenied { why: format!("the access key may not delete {:?}", key.as_str()) }.into());
+    Key::check(&id.key).map_err(Refusal::from)?;
+    let found = find_version(State(session), &id)?;
+    let key = found.as_ref().map_or(id.key.as_str(), |version| version.key.as_str());
+    if !permits(rights, Right::Delete, key) && !found.as_ref().is_some_and(|it| is_saved_by(it, client)) {
+        // The sender may have no right to learn the new key.
+        return Err(Refusal::AccessDenied { why: format!("the access key may not delete {:?}", id.key) }.into());
     }
     let Some(version) = found else { return Ok(false) };
     if request.only_abandons {
-        Version { save: version.save.map(|save| Save { session: 0, ..save }), ..version }.write(session);
+        key_changes.abandon_unfinished(session, &version)?;
     } else {
-        release_usage(session, &version)?;
-        version.plan_drop(session)?;
+        key_changes.drop_unfinished(session, &version)?;
     }
     Ok(true)
 }
@@ -111,7 +131,7 @@ pub(super) fn release_usage(session: &mut StoreSession, version: &Version) -> Re
     if version.save.is_some() {
         let rules = KeyRules::read(&State(session))?;
         for quota in State(session.view()).quotas_over(&rules, version.key.as_str())? {
-            add_usage(session, &quota, Usage::default().minus(Usage::of(Some(&version.entry))));
+            add_usage(session, &quota, Usage::default().minus(version.charge()));
         }
     }
     Ok(())
@@ -131,19 +151,31 @@ pub(super) fn private_parents(state: &State<'_>, key: &Key) -> Result<u64, Failu
     Ok(count)
 }
 
-/// Lists the unfinished versions whose writers have left. Omits damaged records, which `fsck` reports.
+/// Returns whether the writer of `version` has left or `is_silent`. Both are true of the session 0.
+pub(super) fn lacks_writer(version: &Version, is_silent: impl Fn(SessionId) -> bool) -> bool {
+    version.save.is_some_and(|save| is_silent(SessionId(save.session)))
+}
+
+/// Counts the unfinished versions whose writers have left, and lists the first. Omits damaged records, which `fsck`
+/// reports.
 pub(crate) fn abandoned_versions(
     state: &State<'_>,
     is_silent: impl Fn(SessionId) -> bool,
-) -> Result<Vec<wire::AbandonedVersion>, StateError> {
-    let page = state.page(keys::UNFINISHED, keys::UNFINISHED, EXAMINED_LIMIT)?;
-    let versions = page.iter().filter_map(|(at, stored)| Version::decode(at, stored).ok());
-    let abandoned = versions.filter(|version| version.save.is_none_or(|save| is_silent(SessionId(save.session))));
-    let listed = abandoned.map(|version| wire::AbandonedVersion {
-        key: version.key.to_string(),
-        number: version.since,
-        size_bytes: version.entry.entry.size_bytes,
-        saved_at_ms: version.ended_at_ms,
-    });
-    Ok(listed.collect())
+) -> Result<(u64, Vec<wire::AbandonedVersion>), StateError> {
+    let (mut count, mut first) = (0, Vec::new());
+    state.each(keys::UNFINISHED, |at, stored| {
+        let is_abandoned = |version: &Version| version.deleted_at().is_none() && lacks_writer(version, &is_silent);
+        let Some(version) = Version::decode(at, stored).ok().filter(is_abandoned) else { return Ok(()) };
+        count += 1;
+        if first.len() < LISTED_LIMIT {
+            first.push(wire::AbandonedVersion {
+                key: version.key.to_string(),
+                number: version.since,
+                size_bytes: version.entry.entry.size_bytes,
+                saved_at_ms: version.ended_at_ms,
+            });
+        }
+        Ok(())
+    })?;
+    Ok((count, first))
 }

@@ -120,8 +120,9 @@ impl Directories {
         plan: impl Fn(&mut StoreSession, &mut KeyChanges) -> Result<DirectoryOutcome, Failure> + Send + Sync + 'static,
     ) -> Result<DirectoryChangeResponse, Failure> {
         let removals = Arc::new(Mutex::new(Vec::new()));
+        let names = rename.iter().flat_map(|it| [&it.from, &it.to]);
         let reserved =
-            rename.iter().flat_map(|it| [&it.from, &it.to]).map(|name| keys::named(keys::KEYS, name)).collect();
+            names.flat_map(|name| [keys::KEYS, keys::UNFINISHED].map(|table| keys::named(table, name))).collect();
         let (Context { ledger, clock, .. }, planned_removals) = (self.context.clone(), Arc::clone(&removals));
         let origin = by.origin().cloned();
         let plan_command = move |session: &mut StoreSession| {

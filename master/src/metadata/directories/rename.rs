@@ -68,7 +68,19 @@ impl DirectoryRename {
         }
         self.from.require(session, &records);
         self.move_keys(session, &records, now, key_changes)?;
-        Ok(DirectoryOutcome::Done)
+        let limit = DIRECTORY_RENAME_LIMIT + 1 - records.len();
+        let fits = self.move_unfinished(session, limit, key_changes)? < limit;
+        Ok(if fits { DirectoryOutcome::Done } else { DirectoryOutcome::TooLarge })
+    }
+
+    /// Plans the move of up to `limit` unfinished versions, which follow the keys. Returns their number.
+    pub(super) fn move_unfinished(
+        &self,
+        session: &mut StoreSession,
+        limit: usize,
+        key_changes: &mut KeyChanges,
+    ) -> Result<usize, Failure> {
+        key_changes.move_unfinished_below(session, [self.from.as_str(), self.to.as_str()], limit)
     }
 
     /// Checks both names, and plans the removal of an empty directory that has it. Returns false if that directory is

@@ -6,6 +6,7 @@ use cairn_proto::Refusal;
 use cairn_proto::records::{BlobState, Key, Usage};
 
 use crate::state::failure::{Failure, StateError};
+use crate::state::history::Version;
 use crate::state::key_rules::KeyRules;
 use crate::state::ledger::Ledger;
 use crate::state::pending_rename::PendingRename;
@@ -43,6 +44,9 @@ impl RenameCheck {
             let kept = state.usage_kept_by_new_version(&pending.request.to, replaced.as_ref())?;
             self.count(&rules, &pending.request.to, kept);
         }
+        if rules.tracks_unfinished {
+            self.examine_unfinished(state, pending)?;
+        }
         pending.each_unmoved(state, |old, new, stamped| {
             if let Err(error) = Key::check(new) {
                 self.refusal = Some(error.into());
@@ -56,6 +60,18 @@ impl RenameCheck {
             self.count(&rules, new, kept[1].plus(Usage::of(Some(stamped))));
             ledger.count_rename_step();
             Ok(())
+        })
+    }
+
+    /// Checks that the unfinished versions can move. Their batches count them, and no quota refuses them.
+    fn examine_unfinished(&mut self, state: &State<'_>, pending: &PendingRename) -> Result<(), StateError> {
+        state.each(&keys::named(keys::UNFINISHED, &pending.request.from), |at, found| {
+            let version = Version::decode(at, found)?;
+            if let Some(Err(error)) = pending.new_key(version.key.as_str()).map(|key| Key::check(&key)) {
+                self.refusal = Some(error.into());
+            }
+            let is_counted = state.blob(version.entry.entry.blob)?.is_some_and(|found| found.record.versions > 0);
+            if is_counted { Ok(()) } else { Err(damaged(at, &"its blob is missing or counts no versions").into()) }
         })
     }
 

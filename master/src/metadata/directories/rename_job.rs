@@ -142,8 +142,8 @@ impl RenameJob {
         Ok(())
     }
 
-    /// Plans the move of the next `limit` keys, or the end of the rename if none is left. Only the first batch can be
-    /// refused or have another outcome than `Done`.
+    /// Plans the move of the next `limit` keys, then of the unfinished versions, and then the end of the rename. Only
+    /// the first batch can be refused or have another outcome than `Done`.
     fn plan_batch(
         &self,
         session: &mut StoreSession,
@@ -154,12 +154,17 @@ impl RenameJob {
         let start = keys::successor(&keys::named(keys::KEYS, &pending.moved_through));
         let records = State(session.view()).page(&keys::key(rename.from.key()), &start, limit)?;
         let Some((last, _)) = records.last() else {
-            session.delete(keys::PENDING_RENAME);
-            return if pending.has_taken_effect() {
-                Ok(DirectoryOutcome::Done)
-            } else {
-                Err(rename.from.not_found().into())
-            };
+            if !pending.has_taken_effect() {
+                return Err(rename.from.not_found().into());
+            }
+            let moved = KeyChanges::collect(session, &self.context.clock, |session, key_changes| {
+                key_changes.continue_rename();
+                rename.move_unfinished(session, limit, key_changes)
+            })?;
+            if moved < limit {
+                session.delete(keys::PENDING_RENAME);
+            }
+            return Ok(DirectoryOutcome::Done);
         };
         let moved_through = decode_key(last).map_err(StateError::from)?.to_owned();
         PendingRename { moved_through, ..pending.clone() }.write(session);

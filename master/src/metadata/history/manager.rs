@@ -15,6 +15,7 @@ use crate::metadata::blobs::list_gaps;
 use crate::state::State;
 use crate::state::failure::Failure;
 use crate::state::history::{Snapshot, Snapshots};
+use crate::state::key_rules::KeyRules;
 use crate::state::ledger::RequestId;
 use crate::store::StoreSession;
 
@@ -58,7 +59,10 @@ impl HistoryManager {
             let (state, key) = (State(view.as_ref()), key.as_str());
             let versions =
                 if request.with_unfinished { state.uncommitted_versions(key) } else { state.refused_versions(key) };
-            let versions = versions?.into_iter().map(Into::into).collect();
+            let (rules, versions) = (KeyRules::read(&state)?, versions?);
+            let has_unfinished = versions.iter().any(|version| version.save.is_some());
+            let snapshots = if has_unfinished { Snapshots::read(&state)? } else { Snapshots::default() };
+            let versions = versions.into_iter().map(|version| snapshots.describe(&rules, version)).collect();
             return Ok(wire::ListVersionsResponse { versions, continue_before: 0 });
         }
         let before = Some(request.before_index).filter(|index| *index != 0);

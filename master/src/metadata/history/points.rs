@@ -13,8 +13,6 @@ use crate::state::{State, keys};
 
 /// Maximum number of former versions in one response.
 const VERSIONS_PER_PAGE: usize = 1000;
-/// Maximum number of snapshots that are named for one version.
-const SNAPSHOTS_PER_VERSION: usize = 8;
 
 /// Returns the earliest time that can be read, or `None` if the history is off.
 pub(crate) fn oldest_time(state: &State<'_>, time: &ClusterTime) -> Result<Option<u64>, StateError> {
@@ -100,9 +98,7 @@ pub(super) fn list_versions(
     let snapshots = Snapshots::read(state)?;
     let with_snapshots = |version: wire::KeyVersion| {
         let until = if version.until_index == 0 { u64::MAX } else { version.until_index };
-        let names = snapshots.holding(key.as_str(), version.since_index..until).map(|snapshot| snapshot.name.clone());
-        let snapshots = names.filter(|name| !name.is_empty()).take(SNAPSHOTS_PER_VERSION).collect();
-        wire::KeyVersion { snapshots, ..version }
+        wire::KeyVersion { snapshots: snapshots.names_holding(key.as_str(), version.since_index..until), ..version }
     };
     let with_target = |version: Version| {
         let renamed_to = renamed_to(state, &version)?.as_ref().map_or_default(Key::to_string);

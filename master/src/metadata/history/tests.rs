@@ -23,7 +23,17 @@ async fn resolve(client: &KeyClient, point: Point) -> u64 {
 
 async fn deleted(client: &KeyClient, after_index: u64) -> Vec<String> {
     let request = wire::ListDeletedRequest { after_index, ..Default::default() };
-    client.world.leader.blobs.list_deleted(request).await.unwrap().versions.into_iter().map(|one| one.key).collect()
+    client
+        .world
+        .leader
+        .blobs
+        .list_deleted(request, |_| false)
+        .await
+        .unwrap()
+        .versions
+        .into_iter()
+        .map(|one| one.key)
+        .collect()
 }
 
 fn blob_of(entry: &wire::KeyEntry) -> BlobId {

@@ -16,7 +16,8 @@ use crate::state::{State, Stored, damaged, decode_key, decode_stamped_entry, enc
 use crate::store::StoreSession;
 
 /// The tables of versions. A blob can move from the keys to them at any time, so they are searched last.
-const VERSION_TABLES: [&[u8]; 4] = [keys::OBJECTS, keys::HISTORY, keys::REFUSED, keys::UNFINISHED];
+const VERSION_TABLES: [&[u8]; 5] =
+    [keys::OBJECTS, keys::HISTORY, keys::REFUSED, keys::UNFINISHED, keys::FORMER_UNFINISHED];
 
 /// The progress of the search under one prefix.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -1,5 +1,8 @@
 //! Assembles the cluster status from the figures and the managers.
 
+use std::sync::Arc;
+
+use cairn_proto::ids::SessionId;
 use cairn_proto::records::{Pool, wire_layout};
 use cairn_proto::wire;
 
@@ -64,6 +67,12 @@ impl LeaderState {
         Ok(wire::GetS3SecretResponse { is_encrypted_at_rest, ..self.access_keys.s3_secret(request)? })
     }
 
+    /// Returns a test of whether a session has ended, or its heartbeats are overdue now.
+    pub(crate) fn silence(&self) -> impl Fn(SessionId) -> bool + Send + use<> {
+        let (sessions, now) = (Arc::clone(&self.sessions), self.context.clock.now());
+        move |id| sessions.table().is_silent(id, now)
+    }
+
     /// Returns the cluster status. The caller fills in the expected number of masters.
     pub(crate) async fn status_for(
         &self,
@@ -82,6 +91,12 @@ impl LeaderState {
         let (counting, counts_age_s, space) = (figures.counting(), figures.age_s(), figures.space.unwrap_or_default());
         let (totals, redundancy) = (figures.totals.unwrap_or_default(), figures.redundancy.unwrap_or_default());
         let queues = if is_brief { Vec::new() } else { self.queues.status().await? };
+        let (abandoned_version_count, abandoned_versions) = if is_brief {
+            (0, Vec::new())
+        } else {
+            let is_silent = self.silence();
+            self.context.ledger.scan(0, move |state| Ok(abandoned_versions(state, is_silent)?)).await?
+        };
         let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
         let cluster = state.cluster_settings()?;
@@ -108,8 +123,6 @@ impl LeaderState {
         let unreported = sessions.count_awaited(now, self.settings.session_heartbeat * REPORT_WAIT_HEARTBEATS);
         let writes = RedundancyCheck::new(&self.nodes, &self.transactions)
             .count(|id| sessions.is_silent(id, now), |chunks, code| goal.exposes_write(chunks, code));
-        let abandoned = (!is_brief).then(|| abandoned_versions(&state, |id| sessions.is_silent(id, now)));
-        let abandoned_versions = abandoned.transpose()?.unwrap_or_default();
         // Read this flag before the backlog: if it is false, the backlog is complete.
         let is_provisional = self.repair.is_backlog_provisional();
         let backlog = self.repair.report();
@@ -164,7 +177,7 @@ impl LeaderState {
             counting,
             counts_age_s,
             queues,
-            abandoned_version_count: abandoned_versions.len() as u64,
+            abandoned_version_count,
             abandoned_versions,
             pools: pools.collect(),
             sibling_rights: self.access_keys.sibling_rights(),

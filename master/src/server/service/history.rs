@@ -17,7 +17,7 @@ impl History for LeaderService {
         resolve_point(ResolvePointRequest) -> ResolvePointResponse:
             read |leader, request| leader.history.resolve(request).await;
         list_deleted(ListDeletedRequest) -> ListDeletedResponse:
-            read |leader, request| leader.blobs.list_deleted(request).await;
+            read |leader, request| leader.blobs.list_deleted(request, leader.silence()).await;
         list_gaps(ListGapsRequest) -> ListGapsResponse:
             read |leader, request| leader.history.list_gaps(request).await;
         list_changes(ListChangesRequest) -> ListChangesResponse:

@@ -64,5 +64,5 @@ impl FormerPeriod {
 
 fn has_versions(state: &State<'_>) -> Result<bool, StateError> {
     let has = |prefix| state.page(prefix, prefix, 1).map(|page| !page.is_empty());
-    Ok(has(keys::HISTORY)? || has(keys::REFUSED)?)
+    Ok(has(keys::HISTORY)? || has(keys::REFUSED)? || has(keys::FORMER_UNFINISHED)?)
 }

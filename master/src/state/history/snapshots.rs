@@ -1,9 +1,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use cairn_proto::Refusal;
 use cairn_proto::ids::SessionId;
 use cairn_proto::records::DELIMITER;
+use cairn_proto::{Refusal, wire};
 
 use super::{Horizon, Version};
 use crate::state::cluster_clock::{ClusterTime, Deadline};
@@ -13,6 +13,9 @@ use crate::state::settings_record::whole_ms;
 use crate::state::time_format::format_time;
 use crate::state::{State, decode, encode, keys};
 use crate::store::StoreSession;
+
+/// Maximum number of snapshots that are named for one version.
+const SNAPSHOTS_PER_VERSION: usize = 8;
 
 /// A log index whose versions are kept regardless of their age.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -146,6 +149,18 @@ impl Snapshots {
 
     /// Returns whether any snapshot holds `version`.
     pub(crate) fn hold(&self, version: &Version) -> bool {
-        self.holding(version.key.as_str(), version.since..version.until).next().is_some()
+        self.holding(version.key.as_str(), version.span()).next().is_some()
+    }
+
+    /// Returns the first named snapshots that hold an entry of `key` that was current in `span`.
+    pub(crate) fn names_holding(&self, key: &str, span: Range<u64>) -> Vec<String> {
+        let names = self.holding(key, span).map(|snapshot| snapshot.name.clone());
+        names.filter(|name| !name.is_empty()).take(SNAPSHOTS_PER_VERSION).collect()
+    }
+
+    /// Converts a refused or unfinished version for a client. `rules` decide whether snapshots can hold it.
+    pub(crate) fn describe(&self, rules: &KeyRules, version: Version) -> wire::KeyVersion {
+        let snapshots = rules.tracks_unfinished.then(|| self.names_holding(version.key.as_str(), version.span()));
+        wire::KeyVersion { snapshots: snapshots.unwrap_or_default(), ..version.into() }
     }
 }

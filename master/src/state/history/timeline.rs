@@ -49,6 +49,9 @@ pub(crate) struct TimelineRecord {
     /// The changes that an undo must name, although their versions were thinned out.
     #[prost(message, repeated, tag = "12")]
     pub thinned: Vec<ThinnedKey>,
+    /// Whether unfinished versions of some keys in `ended` became former ones.
+    #[prost(bool, tag = "13")]
+    pub ends_unfinished: bool,
 }
 
 /// A change of a key that has no version any more.

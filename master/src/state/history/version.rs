@@ -4,17 +4,16 @@ use bytes::Bytes;
 use cairn_proto::records::{BlobState, Key, KeyEntry, StampedEntry, UserAttributes, VersionedPoint};
 use cairn_proto::wire::{self, VersionEnd};
 
+use super::Save;
 use super::former_key::FormerKey;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{DamagedRecord, Failure, StateError};
 use crate::state::records::DeletedRecord;
 use crate::state::{State, Stored, damaged, decode, decode_deleted, decode_stamped_entry, encode, keys};
-use crate::store::{StoreSession, View};
+use crate::store::{StoreSession, UNCOMMITTED, View};
 
-/// The state format that unfinished versions need.
-pub(crate) const UNFINISHED_FORMAT: u8 = 11;
-
-/// A former entry of a key, or a refused or unfinished one, whose span is empty. It holds one of its blob's `versions`.
+/// A former entry of a key, or a refused or unfinished one, which was never current. It holds one of its blob's
+/// `versions`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Version {
     pub key: Key,
@@ -37,17 +36,6 @@ pub(crate) struct Version {
     pub bucket_settings: Vec<wire::BucketSetting>,
     /// Present in an unfinished version.
     pub save: Option<Save>,
-}
-
-/// The circumstances in which an unfinished version was saved.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(crate) struct Save {
-    /// The writer's session, or 0 if the writer has abandoned the version.
-    #[prost(uint64, tag = "1")]
-    pub session: u64,
-    /// The number of private directories above the key.
-    #[prost(uint64, tag = "2")]
-    pub private_parents: u64,
 }
 
 /// The stored form of a [`Version`]. The key and `since` are part of the store key.
@@ -116,7 +104,7 @@ impl Version {
             is_moved: record.is_moved,
             was_public: record.was_public,
             bucket_settings: record.bucket_settings,
-            save: record.save,
+            save: record.save.map(|save| save.replacing_index(0, stored.version)),
             user_attributes: UserAttributes::take_from(&mut entry).map_err(|error| damaged(at, &error))?,
             entry: entry.try_into().map_err(|error| damaged(at, &error))?,
         })
@@ -136,9 +124,10 @@ impl Version {
     }
 
     /// Returns the table of a version that was never current.
-    pub(crate) const fn uncommitted_table(&self) -> Option<&'static [u8]> {
+    pub(crate) fn uncommitted_table(&self) -> Option<&'static [u8]> {
         match self.end {
             VersionEnd::Refused => Some(keys::REFUSED),
+            VersionEnd::Unfinished if self.is_former_unfinished() => Some(keys::FORMER_UNFINISHED),
             VersionEnd::Unfinished => Some(keys::UNFINISHED),
             _ => None,
         }
@@ -158,7 +147,8 @@ impl Version {
             was_public,
             backdated_to,
             bucket_settings: self.bucket_settings.clone(),
-            save: self.save,
+            // The command may have read its own write.
+            save: self.save.map(|save| save.replacing_index(UNCOMMITTED, 0)),
         };
         if let Some(table) = self.uncommitted_table().filter(|_| self.since == 0) {
             session.put_at_index(keys::uncommitted_versions(table, self.key.as_str()), encode(&record));
@@ -174,7 +164,7 @@ impl Version {
     pub(crate) fn of_deleted_blob(state: &State<'_>, record: &BlobRecord) -> Result<Vec<Self>, StateError> {
         let (moves, mut versions) = (state.moves(record.blob.id, record.file, 0..u64::MAX, usize::MAX)?, Vec::new());
         let former = moves.iter().map(|former| former.key.as_str());
-        let names: BTreeSet<_> = former.chain([record.last_key().as_str()]).collect();
+        let names: BTreeSet<_> = former.chain([record.blob.key.as_str(), record.last_key().as_str()]).collect();
         for key in names {
             let all = state.versions(key, u64::MAX, usize::MAX)?.into_iter().chain(state.uncommitted_versions(key)?);
             versions.extend(all.filter(|version| version.entry.entry.blob == record.blob.id));
@@ -188,6 +178,7 @@ impl Version {
         let mut record =
             State(session).message::<VersionRecord>(&at)?.ok_or_else(|| damaged(&at, &"it is missing"))?.record;
         (record.entry, record.listed_at) = (Some(self.user_attributes.attach_to(entry.into())), self.listed_at);
+        record.save = self.save;
         session.put(at, encode(&record));
         if self.is_moved {
             session.delete(keys::moved(self.entry.entry.blob, self.since));
@@ -246,12 +237,18 @@ impl Version {
 
 impl From<Version> for wire::KeyVersion {
     fn from(version: Version) -> Self {
+        let details = |_| wire::UnfinishedDetails {
+            named_index: version.span().start,
+            is_former: version.is_former_unfinished(),
+            ..wire::UnfinishedDetails::default()
+        };
         Self {
+            unfinished: version.save.map(details),
             key: version.key.to_string(),
             entry: Some(version.entry.into()),
             since_index: version.since,
-            until_index: version.until,
-            ended_at_ms: version.ended_at_ms,
+            until_index: version.deleted_at().unwrap_or(version.until),
+            ended_at_ms: version.save.and_then(|save| save.ended_at_ms).unwrap_or(version.ended_at_ms),
             end: version.end.into(),
             snapshots: Vec::new(),
             renamed_to: String::new(),
@@ -286,9 +283,15 @@ impl State<'_> {
         self.versions_in(keys::UNFINISHED, key)
     }
 
-    /// Returns the unfinished and then the refused versions of `key`.
+    /// Returns the former unfinished versions of `key`, newest first.
+    pub(crate) fn former_unfinished_versions(&self, key: &str) -> Result<Vec<Version>, StateError> {
+        self.versions_in(keys::FORMER_UNFINISHED, key)
+    }
+
+    /// Returns the unfinished, the former unfinished and then the refused versions of `key`.
     pub(crate) fn uncommitted_versions(&self, key: &str) -> Result<Vec<Version>, StateError> {
-        Ok([self.unfinished_versions(key)?, self.refused_versions(key)?].concat())
+        Ok([self.unfinished_versions(key)?, self.former_unfinished_versions(key)?, self.refused_versions(key)?]
+            .concat())
     }
 
     /// Returns the unfinished version of `key` that was saved at log index `number`.
@@ -296,7 +299,15 @@ impl State<'_> {
         self.stored_version(&keys::uncommitted_version(keys::UNFINISHED, key, number))
     }
 
-    fn versions_in(&self, table: &[u8], key: &str) -> Result<Vec<Version>, StateError> {
+    /// Returns the first key after `after` that begins with `prefix` and has a version in `table`.
+    pub(crate) fn next_key_in(&self, table: &[u8], prefix: &str, after: &str) -> Result<Option<Key>, StateError> {
+        let start = keys::end_of(&keys::uncommitted_versions(table, after));
+        let found = self.page(&keys::named(table, prefix), &start, 1)?.pop();
+        Ok(found.map(|(at, stored)| Version::decode(&at, &stored)).transpose()?.map(|version| version.key))
+    }
+
+    /// Returns the versions of `key` in one of the tables [`keys::UNCOMMITTED`], newest first.
+    pub(crate) fn versions_in(&self, table: &[u8], key: &str) -> Result<Vec<Version>, StateError> {
         let prefix = keys::uncommitted_versions(table, key);
         let page = self.page(&prefix, &prefix, usize::MAX)?;
         Ok(page.iter().rev().map(|(at, stored)| Version::decode(at, stored)).collect::<Result<_, _>>()?)
@@ -308,8 +319,7 @@ impl State<'_> {
         mut visit: impl FnMut(&[u8], &Stored<Bytes>) -> Result<(), StateError>,
     ) -> Result<(), StateError> {
         self.each(keys::HISTORY, &mut visit)?;
-        self.each(keys::REFUSED, &mut visit)?;
-        self.each(keys::UNFINISHED, visit)
+        keys::UNCOMMITTED.into_iter().try_for_each(|table| self.each(table, &mut visit))
     }
 
     /// Returns the version with the store key `at`.

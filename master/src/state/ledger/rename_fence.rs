@@ -73,7 +73,7 @@ struct FencedView {
 
 impl FencedView {
     fn new(view: Box<dyn View>, pending: &PendingRename) -> Self {
-        let tables = [keys::KEYS, keys::HISTORY, keys::OBJECTS, keys::OBJECT_HEADS];
+        let tables = [keys::KEYS, keys::HISTORY, keys::OBJECTS, keys::OBJECT_HEADS, keys::UNFINISHED];
         let prefixes = tables.map(|table| pending.names().map(|name| keys::named(table, name)));
         let ranges = prefixes.as_flattened().iter().map(|prefix| prefix.clone()..keys::end_of(prefix)).collect();
         Self { view, ranges, is_reached: Arc::default() }

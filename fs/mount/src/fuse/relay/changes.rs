@@ -26,8 +26,8 @@ impl Connection {
         let (key, index) = (request.key.as_str(), check_state(request.at_index)?);
         let permissions = self.begin_change(request.request, key).await?;
         let version = if request.unfinished {
-            let saved = self.unfinished(key, index).await?.map(|saved| saved.entry.entry.attributes);
-            let saved = saved.ok_or_else(|| not_found(key))?;
+            let saved = self.unfinished(key, index).await?.ok_or_else(|| not_found(key))?;
+            let (index, saved) = (saved.uncommitted_span().end - 1, saved.entry.entry.attributes);
             self.check_read(key, permissions.may_read_saved(key, index, saved).await?)?;
             saved
         } else {
@@ -77,10 +77,11 @@ impl Connection {
         let permissions = self.begin_change(request.request, &key).await?;
         let saved = self.unfinished(&key, number).await?;
         let Some(saved) = saved else { return Ok(wire::DiscardUnfinishedResponse::default()) };
-        check_change(
-            &key,
-            permissions.owns(saved.entry.entry.attributes) && permissions.may_look_up(&key, number).await?,
-        )?;
+        let is_visible = permissions.may_look_up(&key, saved.uncommitted_span().end - 1).await?;
+        check_change(&key, is_visible && permissions.owns(saved.entry.entry.attributes))?;
+        // A blob would lead the masters to another key than the one that was checked.
+        let version = Some(wire::UnfinishedId { key, number, ..Default::default() });
+        let request = wire::DiscardUnfinishedRequest { version, ..request };
         self.client.forward_change(HistoryClient::DISCARD_UNFINISHED, request).await
     }
 

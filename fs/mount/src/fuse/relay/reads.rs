@@ -105,7 +105,8 @@ impl Connection {
         }
         let saved = self.client.uncommitted_versions(&Key::try_from(key)?).await?;
         let saved = saved.into_iter().find(|version| version.entry.entry.blob.to_wire() == blob);
-        let (index, entry) = saved.map(|it| (it.since_index, it.entry.entry)).ok_or_else(|| self.unreadable(key))?;
+        let saved = saved.ok_or_else(|| self.unreadable(key))?;
+        let (index, entry) = (saved.uncommitted_span().end - 1, saved.entry.entry);
         self.check_read(key, self.permissions(None).may_read_saved(key, index, entry.attributes).await?).map(|()| entry)
     }
 
@@ -150,6 +151,10 @@ impl Connection {
         &self,
         selection: wire::ListDeletedRequest,
     ) -> Result<wire::ListDeletedResponse, Refusal> {
+        // That listing has the extended attributes.
+        if selection.selection() == wire::UnfinishedSelection::Held {
+            return Err(needs_access_key());
+        }
         let mut listing = self.listing(selection.list.clone())?;
         while let Some(list) = listing.next_request() {
             let request = wire::ListDeletedRequest { list: Some(list), ..selection.clone() };
@@ -157,6 +162,7 @@ impl Connection {
             let permissions = self.permissions(None);
             for mut version in page.versions {
                 version.entry.iter_mut().for_each(remove_digest);
+                version.unfinished.iter_mut().flat_map(|details| &mut details.file).for_each(remove_digest);
                 version.renamed_to.clear();
                 listing.add_if_visible(permissions, version.key.clone(), last_index(&version), version).await?;
             }
@@ -429,11 +435,14 @@ pub(super) fn check_state(index: u64) -> Result<u64, Refusal> {
     if VersionedPoint::of_index(index).is_some() || index > NOW { Err(needs_access_key()) } else { Ok(index) }
 }
 
-/// Returns the last log index at which `version` was current, or at which it was saved.
+/// Returns the last log index at which `version` was current, or at which it was saved or renamed.
 fn last_index(version: &wire::KeyVersion) -> u64 {
     match version.end() {
         wire::VersionEnd::Current => NOW,
-        wire::VersionEnd::Refused | wire::VersionEnd::Unfinished => version.since_index,
+        wire::VersionEnd::Refused | wire::VersionEnd::Unfinished => {
+            let named = version.unfinished.as_ref().map_or(version.since_index, |details| details.named_index);
+            named.max(version.until_index.saturating_sub(1))
+        }
         _ => version.until_index.saturating_sub(1),
     }
 }

@@ -84,9 +84,11 @@ pub(super) fn plan_sweep(
         while record.ended.len() - remaining.len() - held.len() < drops
             && let Some(key) = remaining.next()
         {
-            match expire(session, &snapshots, key, index) {
-                Ok(Some(bytes)) => swept.bytes = swept.bytes.saturating_add(bytes),
-                Ok(None) => held.push(key.clone()),
+            match expire(session, &snapshots, key, (index, &record)) {
+                Ok((bytes, is_held)) => {
+                    swept.bytes = swept.bytes.saturating_add(bytes);
+                    held.extend(is_held.then(|| key.clone()));
+                }
                 // One damaged record must not stop the expiry of all later versions.
                 Err(StateError::Damaged(error)) => {
                     tracing::error!(%error, "cannot safely drop a former version; keeping it");
@@ -134,18 +136,27 @@ fn time_after(horizon: &Horizon, index: u64, record: &TimelineRecord) -> u64 {
     }
 }
 
-/// Drops the version of `key` that ended at log `index`, if there is one, and returns the bytes released. Returns
-/// `None` if a snapshot holds it.
-fn expire(session: &mut StoreSession, snapshots: &Snapshots, key: &str, index: u64) -> Result<Option<u64>, StateError> {
+/// Drops the versions of `key` that the timeline `record` at log `index` lists. Returns the bytes released, and whether
+/// a snapshot holds any.
+fn expire(
+    session: &mut StoreSession,
+    snapshots: &Snapshots,
+    key: &str,
+    (index, record): (u64, &TimelineRecord),
+) -> Result<(u64, bool), StateError> {
     let state = State(session.view());
     let found = match state.version_listed_at(key, index)? {
         None => state.stored_version(&keys::uncommitted_version(keys::REFUSED, key, index))?,
         former => former,
     };
-    let Some(version) = found else { return Ok(Some(0)) };
-    if snapshots.hold(&version) {
-        return Ok(None);
+    let unfinished = if record.ends_unfinished { state.former_unfinished_versions(key)? } else { Vec::new() };
+    let (mut bytes, mut is_held) = (0_u64, false);
+    for version in found.into_iter().chain(unfinished.into_iter().filter(|version| version.listed_at == index)) {
+        if snapshots.hold(&version) {
+            is_held = true;
+        } else if version.plan_drop(session)? && version.end != VersionEnd::Appended {
+            bytes = bytes.saturating_add(version.entry.stored_bytes());
+        }
     }
-    let is_released = version.plan_drop(session)? && version.end != VersionEnd::Appended;
-    Ok(Some(if is_released { version.entry.stored_bytes() } else { 0 }))
+    Ok((bytes, is_held))
 }

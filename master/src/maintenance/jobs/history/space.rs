@@ -66,6 +66,11 @@ impl HistorySize {
         })
     }
 
+    /// Adds other data on the nodes that yields like the history.
+    pub(super) fn plus(self, node_bytes: u64) -> Self {
+        Self { node_bytes: self.node_bytes.saturating_add(node_bytes), ..self }
+    }
+
     /// Returns the number of versions in a step for masters that lack `missing_bytes`, unless all would free less.
     pub(super) fn master_step(self, missing_bytes: u64) -> Option<u64> {
         let needed = missing_bytes.div_ceil(VERSION_BYTES + self.inline_bytes.checked_div(self.versions)?);

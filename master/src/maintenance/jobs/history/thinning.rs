@@ -146,7 +146,7 @@ fn remove_end(session: &mut StoreSession, key: &str, index: u64) -> Result<(), S
         return Ok(());
     };
     let mut record: TimelineRecord = decode(&at, &found.value)?;
-    if record.thinned.iter().all(|listed| listed.key != key) {
+    if !record.ends_unfinished && record.thinned.iter().all(|listed| listed.key != key) {
         record.ended.retain(|other| other != key);
         record.rewrite(session, index);
     }

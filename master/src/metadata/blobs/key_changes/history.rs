@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use cairn_proto::ids::BlobId;
-use cairn_proto::records::{BlobState, StampedEntry};
+use cairn_proto::records::{BlobState, Key, StampedEntry};
 use cairn_proto::wire::VersionEnd;
 
 use super::{KeyChanges, NetChange};
@@ -26,10 +26,24 @@ impl KeyChanges {
         parts
     }
 
+    /// Lists a refused version of `key` in the timeline, so that it expires.
+    pub(in crate::metadata::blobs) fn list_in_timeline(&mut self, key: &Key) {
+        self.listed.insert(key.clone());
+    }
+
     pub(super) fn record_history(&mut self, session: &mut StoreSession) -> Result<(), Failure> {
         let (at_ms, planned_on) = (self.now_ms, session.applied_index());
+        let (listed, ends_unfinished) = (std::mem::take(&mut self.listed), self.unfinished.has_former);
+        let unnamed = TimelineRecord { at_ms, planned_on, ends_unfinished, ..TimelineRecord::default() };
+        if self.changed.is_empty() {
+            if !listed.is_empty() {
+                let ended = listed.iter().map(Key::to_string).collect();
+                session.put_at_index(keys::TIMELINE, encode(&TimelineRecord { ended, ..unnamed }));
+            }
+            return Ok(());
+        }
         let (origin, parts) = (self.origin.as_ref().map(|origin| origin.fields().clone()), self.timeline_parts());
-        let mut timeline = TimelineRecord { at_ms, planned_on, origin, parts, ..TimelineRecord::default() };
+        let mut timeline = TimelineRecord { origin, parts, ..unnamed };
         if let Some(client) = self.client
             && let Some(found) = State(session.view()).message::<SessionRecord>(&keys::session(client))?
         {
@@ -83,6 +97,11 @@ impl KeyChanges {
             }
             .write(session);
             timeline.ended.push(key.to_string());
+        }
+        if !listed.is_empty() {
+            timeline.ended.extend(listed.iter().map(Key::to_string));
+            timeline.ended.sort_unstable();
+            timeline.ended.dedup();
         }
         timeline.limit_rename_targets();
         session.put_at_index(keys::TIMELINE, encode(&timeline));

@@ -54,7 +54,8 @@ impl KeyChanges {
             let (kept, user_attributes) = described(version.entry, &version.user_attributes);
             Version { user_attributes, ..version.clone() }.repoint(session, former(kept))?;
             let update = KeyUpdate { key: &version.key, old: Some(version.entry), new: Some(former(kept)) };
-            counted.extend(version.save.map(|_| update));
+            // A recorded charge stays as it is.
+            counted.extend(version.save.filter(|save| save.charge.is_none()).map(|_| update));
         }
         for version in &holders.objects {
             let (kept, user_attributes) = version.entry.map(|entry| described(entry, &version.user_attributes)).unzip();

@@ -293,3 +293,38 @@ async fn batches_add_object_versions_and_charge_them_in_advance() {
         assert_eq!(client.world.count(&keys::named(keys::OBJECT_HEADS, "b/y/")), FILES + 1);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_versions_move_in_the_last_batches() {
+    const VERSIONS: usize = 300;
+    let client = super::with_keys(DAY, &["a/", "a/0"]).await;
+    client.set_quota("b/", Some(wire::QuotaLimits { bytes: None, keys: Some(2) })).await;
+    client.pass(Duration::ZERO).await;
+    for number in 0..VERSIONS {
+        let blob = cairn_proto::ids::BlobId::generate();
+        let save = wire::CommitBlobRequest {
+            request: client.id(),
+            key: format!("a/{number}"),
+            blob: blob.to_wire(),
+            precondition: cairn_proto::records::Precondition::Blob(blob).to_wire(),
+            digest: vec![0; 32].into(),
+            attributes: Some(wire::Attributes::default()),
+            saves_unfinished: true,
+            ..Default::default()
+        };
+        client.world.leader.blobs.commit(save).await.unwrap();
+    }
+    let counts = || ["a/", "b/"].map(|name| client.world.count(&keys::named(keys::UNFINISHED, name)));
+    let list = async || {
+        let request = wire::ListDeletedRequest { refused: true, unfinished: true, ..Default::default() };
+        client.world.leader.blobs.list_deleted(request, |_| true).await
+    };
+    begin(&client, "b/").await;
+    assert!(step(&client).await && step(&client).await);
+    assert!(counts().iter().all(|count| *count > 0), "{:?}", counts());
+    assert_waits(list().await);
+    assert_eq!(client.fsck().await, []);
+    finish(&client).await;
+    assert_eq!((counts(), list().await.unwrap().versions.len()), ([0, VERSIONS], VERSIONS));
+    assert_eq!(client.fsck().await, []);
+}
