@@ -16,6 +16,7 @@ mod report;
 mod restorer;
 mod supply;
 mod taken_names;
+mod unfinished;
 mod versions;
 
 use std::cell::Cell;
@@ -68,6 +69,8 @@ enum Pass {
     Buckets,
     Latest,
     Noncurrent,
+    /// The masters record the private directories above an unfinished version, so those must exist.
+    Unfinished,
 }
 
 /// The backups from which a restore may read.
@@ -237,7 +240,7 @@ impl Restore {
         let disputed_dates = &dates::disputed_dates(client, modes.keys().next(), self.options.started).await?;
         let restorer = Restorer { modes: &modes, disputed_dates, ..restorer };
         restore_parents(&restorer, plan, &self.sources.lists, Depth::Nested, &mut tally.report).await?;
-        for pass in [Pass::Latest, Pass::Noncurrent] {
+        for pass in [Pass::Latest, Pass::Noncurrent, Pass::Unfinished] {
             self.run_pass(&restorer, pass, &buckets, |outcome| tally.count(outcome)).await?;
         }
         self.restore_notification_rules(&restorer, |outcome| tally.count(outcome)).await?;
@@ -289,7 +292,9 @@ impl Restore {
         mut count: impl FnMut(RecordOutcome) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         // When salvaging, the first readable version of a key may become current, and the list has the newest first.
-        let concurrency = if pass == Pass::Noncurrent && self.options.salvage { 1 } else { CONCURRENT_RECORDS };
+        // The unfinished version of a key that is stored last counts as its newest.
+        let keeps_order = pass == Pass::Unfinished || (pass == Pass::Noncurrent && self.options.salvage);
+        let concurrency = if keeps_order { 1 } else { CONCURRENT_RECORDS };
         for (index, list) in self.plan.sources.iter().enumerate() {
             let (with_versions, privacy) = (self.restores_versions_of(list), &self.privacy[index]);
             if pass == Pass::Noncurrent && !with_versions {
@@ -309,6 +314,7 @@ impl Restore {
                     Ok(Record::File(file)) if is_public_bucket(&file.key) => Pass::Buckets,
                     Ok(Record::DeleteMarker(marker)) if marker.latest && with_versions => Pass::Latest,
                     Ok(Record::DeleteMarker(_) | Record::Noncurrent(_)) => Pass::Noncurrent,
+                    Ok(Record::Unfinished(_)) => Pass::Unfinished,
                     _ => Pass::Latest,
                 };
                 its_pass == pass
@@ -370,6 +376,7 @@ async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, Failure>
         Ok(
             Record::File(SavedFile { key, .. })
             | Record::Noncurrent(SavedFile { key, .. })
+            | Record::Unfinished(SavedFile { key, .. })
             | Record::DeleteMarker(SavedDeletion { key, .. }),
         ) if restorer.taken.blocks(&key) => RecordOutcome::Attempted(Ok(RestoreOutcome::Conflict(TAKEN_MESSAGE)), key),
         Ok(Record::Noncurrent(file)) => {
@@ -385,6 +392,10 @@ async fn restore_record(restorer: &Restorer<'_>, record: Result<Record, Failure>
         }
         Ok(Record::File(file)) => {
             let outcome = store_current(restorer, &file).await;
+            RecordOutcome::Attempted(with_original(restorer, &file, outcome).await, file.key)
+        }
+        Ok(Record::Unfinished(file)) => {
+            let outcome = Box::pin(restorer.store_unfinished(&file)).await;
             RecordOutcome::Attempted(with_original(restorer, &file, outcome).await, file.key)
         }
         Ok(Record::Value(value)) => RecordOutcome::Attempted(restorer.store_value(&value).await, value.key),

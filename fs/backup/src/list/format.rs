@@ -2,8 +2,8 @@
 //!
 //! Format 1, written by release 7cf1506, has only file lines. Format 2 begins with a [`Header`] and ends with the
 //! checksum of all earlier lines. Format 3 adds object versions; earlier releases refuse it, and then prune nothing.
-//! Format 4 adds the notification rules of buckets, and format 5 placement rules that a restore must not ignore. These
-//! numbers are independent of the cluster's data format.
+//! Format 4 adds the notification rules of buckets, format 5 placement rules that a restore must not ignore, and
+//! format 6 unfinished versions. These numbers are independent of the cluster's data format.
 
 use cairn_client::{Client, ClientError};
 use cairn_proto::ids::ClusterId;
@@ -23,8 +23,10 @@ pub(crate) const HEADER_FORMAT: u32 = 2;
 pub(crate) const VERSIONS_FORMAT: u32 = 3;
 /// The first list format with notification rules, and that of a new list.
 pub(crate) const NOTIFICATIONS_FORMAT: u32 = 4;
-/// The format of a list whose header has a placement rule with `only`, and the highest one.
+/// The format of a list whose header has a placement rule with `only`.
 pub(crate) const PLACEMENT_FORMAT: u32 = 5;
+/// The format of a list with unfinished versions, and the highest one.
+pub(crate) const UNFINISHED_FORMAT: u32 = 6;
 
 /// The first line of a list.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +60,8 @@ pub(crate) enum Record {
     /// An object version that is not the current file. It always has a `version`.
     Noncurrent(SavedFile),
     DeleteMarker(SavedDeletion),
+    /// The saved contents of a file that was still open, or whose writer had left.
+    Unfinished(SavedFile),
     /// A file. Serialized without a tag, as in format 1.
     #[serde(untagged, skip_deserializing)]
     File(SavedFile),
@@ -107,7 +111,7 @@ impl Header {
 impl Record {
     pub(crate) fn key(&self) -> Option<&str> {
         match self {
-            Self::File(file) | Self::Noncurrent(file) => Some(&file.key),
+            Self::File(file) | Self::Noncurrent(file) | Self::Unfinished(file) => Some(&file.key),
             Self::Bucket(bucket) => Some(&bucket.key),
             Self::DeleteMarker(marker) => Some(&marker.key),
             Self::Value(value) => Some(&value.key),
@@ -119,7 +123,7 @@ impl Record {
     pub(crate) fn validated(self) -> Result<Self, String> {
         match &self {
             Self::Noncurrent(file) if file.version.is_none() => return Err("the version is missing".to_owned()),
-            Self::File(file) | Self::Noncurrent(file) => file.validate()?,
+            Self::File(file) | Self::Noncurrent(file) | Self::Unfinished(file) => file.validate()?,
             Self::Bucket(bucket) => bucket.validate()?,
             Self::DeleteMarker(marker) => marker.validate()?,
             Self::Value(value) => drop(value.bytes()?),

@@ -10,7 +10,7 @@ pub fn fuzz_backup_list(input: &[u8]) {
     std::fs::write(list.path(), input).expect("the temporary directory is writable");
     for record in ListReader::open(list.path()).expect("the list exists").flatten() {
         match record {
-            Record::File(file) | Record::Noncurrent(file) => {
+            Record::File(file) | Record::Noncurrent(file) | Record::Unfinished(file) => {
                 assert!(file.layout().is_ok(), "the reader returns only valid lines");
                 drop((file.user_attributes(), file.etag()));
                 file.fingerprint().check().add(input);

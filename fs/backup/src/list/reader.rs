@@ -8,7 +8,7 @@ use cairn_proto::VALUE_LIMIT_BYTES;
 use cairn_proto::records::{KEY_LIMIT_BYTES, PLACEMENT_RULES_LIMIT};
 use cairn_report::Failure;
 
-use super::format::{Frame, HEADER_FORMAT, Header, PLACEMENT_FORMAT, Record, VERSIONS_FORMAT};
+use super::format::{Frame, HEADER_FORMAT, Header, Record, UNFINISHED_FORMAT, VERSIONS_FORMAT};
 use super::saved_file::SavedFile;
 use crate::error::unusable;
 use crate::scope::Scope;
@@ -131,7 +131,7 @@ impl ListReader {
     fn accept_frame(&mut self, frame: Frame) -> Result<(), String> {
         match frame {
             Frame::Backup(_) if self.lines > 1 => Err("unexpected header after the first line".to_owned()),
-            Frame::Backup(Header { format, .. }) if !(HEADER_FORMAT..=PLACEMENT_FORMAT).contains(&format) => {
+            Frame::Backup(Header { format, .. }) if !(HEADER_FORMAT..=UNFINISHED_FORMAT).contains(&format) => {
                 Err(format!("unknown format {format}; upgrade cairn to read it"))
             }
             Frame::Backup(header) => {

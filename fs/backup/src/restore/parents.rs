@@ -75,7 +75,7 @@ fn unselected_parents(plan: &RestorePlan, wanted: &Scope, depth: Depth) -> Resul
         }
         for record in list.records()? {
             let file = match record {
-                Record::File(file) if wanted.contains(&file.key) => file,
+                Record::File(file) | Record::Unfinished(file) if wanted.contains(&file.key) => file,
                 Record::Noncurrent(file) if depth == Depth::TopLevel && wanted.contains(&file.key) => file,
                 _ => continue,
             };

@@ -54,7 +54,7 @@ impl Restore {
                 }
                 let key = match &mut record {
                     Record::File(file) if keeps_directory && file.key == from.start() => continue,
-                    Record::File(file) => {
+                    Record::File(file) | Record::Unfinished(file) => {
                         if closed.is_some() {
                             file.restrict_to_owner();
                         }

@@ -33,6 +33,8 @@ pub struct RestoreReport {
     pub closed_directories: Vec<String>,
     #[serde(flatten)]
     pub versions: VersionCounts,
+    /// Number of unfinished versions restored. They replace no file.
+    pub unfinished_versions: u64,
     /// `None` if the restore has left the settings alone.
     pub settings: Option<SettingCounts>,
     /// The names of the restored access keys that work again, even if they were revoked after the backup.
@@ -90,6 +92,10 @@ impl<P: FnMut(Failure), G: FnMut(u64)> Tally<P, G> {
                 report.changed_layouts += u64::from(lost_layout);
             }
             Attempted(Ok(RestoreOutcome::StoredDeleteMarker), _) => report.versions.delete_markers += 1,
+            Attempted(Ok(RestoreOutcome::StoredUnfinished { size }), _) => {
+                report.unfinished_versions += 1;
+                on_progress(size);
+            }
             Attempted(Ok(RestoreOutcome::StoredValue), _) => report.values += 1,
             Attempted(Ok(RestoreOutcome::Present), _) => report.present += 1,
             Attempted(Ok(RestoreOutcome::Conflict(why)), key) => {
@@ -113,7 +119,7 @@ impl<P: FnMut(Failure), G: FnMut(u64)> Tally<P, G> {
 
     /// Returns true if the backup had no data for the selected keys.
     pub(super) fn is_empty(&self) -> bool {
-        let RestoreReport { files, values, present, left, .. } = self.report;
-        files + values + present + left == 0 && self.report.versions == VersionCounts::default()
+        let RestoreReport { files, values, present, left, unfinished_versions, .. } = self.report;
+        files + values + present + left + unfinished_versions == 0 && self.report.versions == VersionCounts::default()
     }
 }

@@ -63,6 +63,9 @@ pub(super) enum RestoreOutcome {
         is_current: bool,
     },
     StoredDeleteMarker,
+    StoredUnfinished {
+        size: u64,
+    },
     StoredValue,
     /// The cluster already had exactly the saved data.
     Present,

@@ -26,7 +26,6 @@ use super::storage::{Backup, Target};
 use super::store::Damage;
 use crate::earlier::{EarlierBackups, list_time};
 use crate::list::format::Header;
-use crate::list::writer::ListWriter;
 use crate::restore::administration::SavedSettings;
 use crate::scope::Scope;
 
@@ -94,8 +93,8 @@ impl Target {
         contents.add(&["metadata"], metadata.as_ref().err().map(String::as_str));
 
         let packer = Packer::new(self, run, reusable);
-        let mut list = ListWriter::new(Header::of_cluster(client, cluster, scope).await?)?;
-        let Some(mut report) = save((client, &status), scope, &packer, &mut list, self.notify, &on_progress).await?
+        let header = Header::of_cluster(client, cluster, scope).await?;
+        let Some((mut report, list)) = save((client, &status), header, &packer, self.notify, &on_progress).await?
         else {
             return Ok(None);
         };

@@ -76,10 +76,11 @@ impl PackedCopies {
     /// Lets the small pieces of the `wanted` files share requests, if they are read as a restore reads `list`.
     pub(super) fn plan_reads(&self, list: &Path, wanted: &Scope) -> Result<(), Failure> {
         let mut planner = Planner::default();
-        for is_current in [true, false] {
+        for pass in 0..3 {
             // The caller reports a damaged list.
             for record in ListReader::open(list)?.flatten() {
-                if let (Record::File(file), true) | (Record::Noncurrent(file), false) = (record, is_current)
+                if let (Record::File(file), 0) | (Record::Noncurrent(file), 1) | (Record::Unfinished(file), 2) =
+                    (record, pass)
                     && wanted.contains(&file.key)
                 {
                     self.extents(&file)?.try_for_each(|extent| planner.add(extent?.piece))?;

@@ -6,20 +6,23 @@ mod version_saver;
 
 use std::cell::Cell;
 
-use cairn_client::Client;
+use cairn_client::{Client, KeyView};
 use cairn_proto::records::Key;
 use cairn_proto::wire::GetStatusResponse;
-use cairn_report::Failure;
+use cairn_report::{Failure, plural};
 use serde::Serialize;
 
 use super::packer::Packer;
 use crate::error::{Notify, push_key_bounded};
-use crate::list::format::{Record, SavedValue, Unsaved};
+use crate::list::format::{Header, Record, SavedValue, UNFINISHED_FORMAT, Unsaved};
 use crate::list::saved_version::VersionCounts;
 use crate::list::writer::ListWriter;
 use crate::scope::Scope;
 use copier::Copier;
 use version_saver::VersionSaver;
+
+/// Maximum number of unfinished versions that the messages name.
+const NAMED_UNFINISHED_LIMIT: u64 = 10;
 
 /// The output of `backup create --json`.
 #[derive(Debug, Default, Serialize)]
@@ -40,40 +43,56 @@ pub struct CreateReport {
     pub complete: bool,
     pub unsaved_files: u64,
     pub unsaved: Vec<String>,
+    /// Number of saved versions of files that were not closed, and the first of their keys.
+    pub unfinished_versions: u64,
+    pub unfinished: Vec<String>,
     #[serde(flatten)]
     pub versions: VersionCounts,
 }
 
 /// A backup in progress: its list writer and running totals.
-struct NewBackup<'a> {
+struct NewBackup {
     notify: Notify,
-    list: &'a mut ListWriter,
+    list: ListWriter,
     created: CreateReport,
 }
 
-/// Copies the scope, and adds its records to `list`. Returns `None` if a prefix or key matches nothing.
+/// Copies the scope of `header`, and returns the report and the list. Returns `None` if a prefix or key matches nothing.
 pub(super) async fn save(
     (client, status): (&Client, &GetStatusResponse),
-    scope: &Scope,
+    mut header: Header,
     packer: &Packer<'_>,
-    list: &mut ListWriter,
     notify: Notify,
     on_progress: &dyn Fn(u64),
-) -> Result<Option<CreateReport>, Failure> {
+) -> Result<Option<(CreateReport, ListWriter)>, Failure> {
+    let scope = &header.scope.clone();
+    let copier = Copier { client, packer, scope, on_progress, copied: Cell::default() };
+    let snapshot = copier.hold().await?;
+    let unfinished = copier.unfinished_versions(&snapshot, None).await?;
+    if !unfinished.versions.is_empty() {
+        header.format = UNFINISHED_FORMAT;
+    }
     let created = CreateReport { complete: true, ..CreateReport::default() };
-    let mut backup = NewBackup { notify, list, created };
+    let mut backup = NewBackup { notify, list: ListWriter::new(header)?, created };
     if status.older_state.is_some() || !status.unreviewed_nodes.is_empty() {
         let why = "recovery of the masters was still in progress, so recent files may be missing; see cairn status";
         backup.add(&Record::Unsaved(Unsaved { key: None, why: why.to_owned() }))?;
     }
+    let mut versions = VersionSaver::new(&copier);
+    versions.list().await?;
     backup.add_values(client, scope).await?;
-    backup.add_files(&Copier { client, packer, scope, on_progress, copied: Cell::default() }).await?;
-    let (versions, created) = (backup.created.versions, backup.created);
-    let is_empty = created.files + created.values + created.unsaved_files == 0 && versions == VersionCounts::default();
-    Ok((*scope == Scope::All || !is_empty).then_some(created))
+    Box::pin(copier.save_unfinished(&snapshot, unfinished, |record| backup.add(&record))).await?;
+    if let Some(unnamed @ 1..) = backup.created.unfinished_versions.checked_sub(NAMED_UNFINISHED_LIMIT) {
+        notify(format_args!("backup create: and {}", plural(unnamed, "more unfinished version")));
+    }
+    backup.add_files(&copier, snapshot, versions).await?;
+    let NewBackup { list, created, .. } = backup;
+    let records = created.files + created.values + created.unsaved_files + created.unfinished_versions;
+    let is_empty = records == 0 && created.versions == VersionCounts::default();
+    Ok((*scope == Scope::All || !is_empty).then_some((created, list)))
 }
 
-impl NewBackup<'_> {
+impl NewBackup {
     async fn add_values(&mut self, client: &Client, scope: &Scope) -> Result<(), Failure> {
         if let Scope::Key(key) = scope {
             let value = client.get_value(&Key::try_from(key.as_str())?).await?;
@@ -92,10 +111,12 @@ impl NewBackup<'_> {
         }
     }
 
-    async fn add_files(&mut self, copier: &Copier<'_>) -> Result<(), Failure> {
-        let snapshot = copier.hold().await?;
-        let mut versions = VersionSaver::new(copier);
-        versions.list().await?;
+    async fn add_files(
+        &mut self,
+        copier: &Copier<'_>,
+        snapshot: KeyView,
+        mut versions: VersionSaver<'_>,
+    ) -> Result<(), Failure> {
         copier
             .save_all(snapshot, |record| versions.intercept(record)?.map_or(Ok(()), |record| self.add(&record)))
             .await?;
@@ -122,6 +143,14 @@ impl NewBackup<'_> {
             Record::Noncurrent(file) => {
                 created.versions.noncurrent_versions += 1;
                 created.versions.noncurrent_bytes += file.size;
+            }
+            Record::Unfinished(file) => {
+                created.unfinished_versions += 1;
+                push_key_bounded(&mut created.unfinished, &file.key);
+                if created.unfinished_versions <= NAMED_UNFINISHED_LIMIT {
+                    let key = &file.key;
+                    (self.notify)(format_args!("backup create: {key:?} was not closed; saved its unfinished version"));
+                }
             }
             Record::DeleteMarker(_) => created.versions.delete_markers += 1,
             Record::Value(_) => created.values += 1,

@@ -156,7 +156,7 @@ impl Verifier {
         }
         for record in ListReader::open(&path_of(&files))? {
             let file = match record? {
-                Record::File(file) | Record::Noncurrent(file) if !has_all_packs => file,
+                Record::File(file) | Record::Noncurrent(file) | Record::Unfinished(file) if !has_all_packs => file,
                 Record::Unsaved(unsaved) => {
                     (target.notify)(format_args!("backup verify: {url} is partial: {unsaved}"));
                     continue;
@@ -227,7 +227,7 @@ impl Verifier {
             }
             for record in ListReader::open(path)? {
                 match record? {
-                    Record::File(file) | Record::Noncurrent(file) => {
+                    Record::File(file) | Record::Noncurrent(file) | Record::Unfinished(file) => {
                         references.push((file.uuid.clone(), file.fingerprint(), file.key))?;
                     }
                     Record::Value(_) | Record::Bucket(_) | Record::DeleteMarker(_) => {}

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 
-use cairn_client::{Client, ClientError, FoundBlob, KeyView};
+use cairn_client::{Client, ClientError, FormerKeys, FoundBlob, KeyVersion, KeyView, VersionPage};
 use cairn_proto::records::Key;
 use cairn_report::Failure;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -38,6 +38,53 @@ impl Copier<'_> {
     pub(super) async fn hold(&self) -> Result<KeyView, Failure> {
         let why = "the elected master has created no temporary snapshot; upgrade all masters, and run the backup again";
         self.client.view().hold(self.scope.start()).await?.ok_or_else(|| Failure::NotReady(why.to_owned()))
+    }
+
+    /// Lists the next unfinished versions that `snapshot` holds. Only the last page can be empty.
+    pub(super) async fn unfinished_versions(
+        &self,
+        snapshot: &KeyView,
+        mut after: Option<Key>,
+    ) -> Result<VersionPage, ClientError> {
+        let (selection, pattern) = (FormerKeys::OpenAt(snapshot.index().unwrap_or_default()), self.scope.pattern());
+        loop {
+            let page = self.client.former_keys(selection, &pattern, after.as_ref()).await?;
+            if !page.versions.is_empty() || page.continue_after.is_none() {
+                return Ok(page);
+            }
+            after = page.continue_after;
+        }
+    }
+
+    /// Saves the unfinished versions from `page` on. Passes the results to `record`, those of each key oldest first.
+    pub(super) async fn save_unfinished(
+        &self,
+        snapshot: &KeyView,
+        mut page: VersionPage,
+        mut record: impl FnMut(Record) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let save = async |version: KeyVersion| {
+            let key = version.key.as_str();
+            let saved = async {
+                let found = self.client.look_up_version(&version).await?;
+                self.save(key, found.ok_or_else(|| ClientError::KeyNotFound { key: key.to_owned() })?).await
+            };
+            match saved.await.or_else(|failure| unsaved(key.to_owned(), failure))? {
+                Record::File(file) => Ok::<_, Failure>(Record::Unfinished(file)),
+                Record::Unsaved(Unsaved { key, why }) => {
+                    Ok(Record::Unsaved(Unsaved { key, why: format!("its unfinished version: {why}") }))
+                }
+                other => Ok(other),
+            }
+        };
+        loop {
+            let mut outcomes = pin!(stream::iter(page.versions).map(save).buffered(CONCURRENT_FILES));
+            while let Some(outcome) = outcomes.try_next().await? {
+                record(outcome)?;
+            }
+            let Some(after) = page.continue_after else { return Ok(()) };
+            page = self.unfinished_versions(snapshot, Some(after)).await?;
+        }
     }
 
     /// Saves every file in the scope and passes each result to `record`. Fails on an error from the masters or the

@@ -94,6 +94,10 @@ fn versions_text(counts: VersionCounts, verb: &str) -> Option<String> {
         .then(|| format!("{versions} ({}) and {markers} {verb}", size(counts.noncurrent_bytes)))
 }
 
+fn unfinished_text(count: u64, verb: &str) -> Option<String> {
+    (count > 0).then(|| format!("{} {verb}", plural(count, "unfinished version")))
+}
+
 pub(super) fn create_text(report: &CreateReport) -> String {
     let (bytes, copied_bytes) = (size(report.bytes), size(report.copied_bytes));
     let parts = [
@@ -103,6 +107,7 @@ pub(super) fn create_text(report: &CreateReport) -> String {
             report.copied_files
         )),
         versions_text(report.versions, "saved"),
+        unfinished_text(report.unfinished_versions, "saved"),
         (report.values > 0).then(|| plural(report.values, "key-value entry")),
         (report.removed_backups > 0).then(|| format!("{} removed", plural(report.removed_backups, "old backup"))),
         (report.removed_blobs > 0).then(|| format!("{} removed", plural(report.removed_blobs, "old object"))),
@@ -134,6 +139,7 @@ pub(super) fn restore_text(report: &RestoreReport) -> String {
     let parts = [
         Some(format!("{files} ({bytes}) restored; {present} already present; {left} not restored")),
         versions_text(report.versions, "restored"),
+        unfinished_text(report.unfinished_versions, "restored (see cairn ls --unfinished)"),
         (parents > 0).then(|| format!("{} restored", plural(parents, "parent directory"))),
         (report.values > 0).then(|| format!("{} restored", plural(report.values, "key-value entry"))),
         (report.unsaved_files > 0).then(|| format!("{} missing from the backup", plural(report.unsaved_files, "file"))),
