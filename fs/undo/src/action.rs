@@ -101,6 +101,8 @@ pub(crate) struct Action {
     pub(crate) operation: Operation,
     /// The blob and the attributes that a restore uses in place of those in `span`. They are from a refused version.
     pub(crate) refused: Option<Box<KeyEntry>>,
+    /// The number of the unfinished version that a restore commits in place of the state in `span`.
+    pub(crate) unfinished: Option<u64>,
     /// The keys whose earlier actions must have succeeded, apart from this key and its directories.
     pub(crate) requires: Vec<Key>,
     /// Whether the action may end as [`Outcome::Skipped`].
@@ -119,6 +121,7 @@ impl Action {
             phase,
             operation,
             refused: None,
+            unfinished: None,
             requires: Vec::new(),
             is_optional: false,
             is_final: true,
@@ -206,6 +209,9 @@ impl Action {
     /// Runs an action whose operation is a restore, and returns the new entry.
     pub(crate) async fn restore(&self, client: &Client, reporter: &dyn Reporter) -> Result<KeyEntry, ClientError> {
         let (key, precondition) = (&self.key, self.precondition());
+        if let Some(number) = self.unfinished {
+            return client.restore_unfinished(key, number, precondition).await;
+        }
         let Some(refused) = self.refused.as_deref() else {
             return restore_key(client, reporter, key, self.span.start, precondition).await;
         };

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use cairn_client::{Client, ClientError, HistoryError, Key, KeyVersion, Point};
+use cairn_client::{Client, ClientError, FormerKeys, HistoryError, Key, KeyVersion, Point};
 use cairn_proto::wire::Origin;
 use cairn_report::Failure;
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt};
 
 use crate::actor::{Actor, COMMAND_PAUSE_MS, is_one_command};
-use crate::key_streams::{Keys, is_marker, paged};
+use crate::key_streams::{Keys, former_keys, is_marker, merge};
 use crate::parents::span_of;
 
 /// Deletions that are further apart than this count as separate, unless one command made both.
@@ -115,11 +115,22 @@ impl<'a> DeletedFiles<'a> {
         Ok(versions.into_iter().find(|version| version.until_index == Some(deletion.index)).and_then(|it| it.ended_by))
     }
 
-    /// Lists all files from the start, each with its last version.
+    /// Lists all files from the start, each with its last committed version.
     pub fn stream(&self) -> Keys<'_, KeyVersion> {
-        paged(move |after| async move {
-            let page = self.client.deleted(self.pattern, after.as_ref(), self.after_index).await?;
-            Ok((page.versions.into_iter().map(|last| (last.key.clone(), last)).collect(), page.continue_after))
-        })
+        former_keys(self.client, FormerKeys::DeletedAfter(self.after_index), self.pattern)
+    }
+
+    /// Like [`Self::stream`], with the unfinished versions whose writers have left and whose files are missing. Such a
+    /// version takes precedence, unless it was deleted together with a committed one or earlier.
+    pub fn with_unfinished(&self) -> Keys<'_, KeyVersion> {
+        let unfinished = former_keys(self.client, FormerKeys::UnfinishedWithoutFile(self.after_index), self.pattern);
+        let is_later = |saved: &KeyVersion, file: &KeyVersion| {
+            saved.until_index == Some(saved.since_index) || saved.until_index > file.until_index
+        };
+        let choose = move |(key, (file, saved)): (Key, (Option<KeyVersion>, Option<KeyVersion>))| {
+            let saved = saved.filter(|saved| file.as_ref().is_none_or(|file| is_later(saved, file)));
+            (key, saved.or(file).expect("each merged key is in one of the listings"))
+        };
+        merge(self.stream(), unfinished).map_ok(choose).boxed()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
-use cairn_client::{Client, ClientError, FormerKeys, KeyView};
+use cairn_client::{Client, ClientError, FormerKeys, KeyVersion, KeyView};
 use cairn_proto::records::{DELIMITER, Key, StampedEntry, escape_pattern, parent_markers};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -50,11 +50,11 @@ pub fn keys_in_history<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()>
     merge(former, uncommitted).map_ok(|(key, _)| (key, ())).boxed()
 }
 
-/// Lists the matching keys in `selection`.
-pub(crate) fn former_keys<'a>(client: &'a Client, selection: FormerKeys, pattern: &'a str) -> Keys<'a, ()> {
+/// Lists the matching keys in `selection`, each with the version that it selects.
+pub fn former_keys<'a>(client: &'a Client, selection: FormerKeys, pattern: &'a str) -> Keys<'a, KeyVersion> {
     paged(move |after| async move {
         let page = client.former_keys(selection, pattern, after.as_ref()).await?;
-        Ok((page.versions.into_iter().map(|version| (version.key, ())).collect(), page.continue_after))
+        Ok((page.versions.into_iter().map(|version| (version.key.clone(), version)).collect(), page.continue_after))
     })
 }
 

@@ -107,7 +107,7 @@ pub async fn revert_file(
     finish(action.restore(client, reporter).await?, true, replaced).await
 }
 
-/// Commits the unfinished version `saved`, which the masters then drop.
+/// Commits the unfinished version `saved`, which the masters then drop unless a snapshot holds it.
 async fn restore_unfinished(
     client: &Client,
     reporter: &dyn Reporter,
@@ -123,7 +123,7 @@ async fn restore_unfinished(
         return Err(Failure::Unconfirmed(why.to_owned()));
     }
     let replaced = check_replaceable(client, current.as_ref(), is_confirmed).await?;
-    ParentRestorer::new(client, reporter).restore_above(key, number).await?;
+    ParentRestorer::new(client, reporter).restore(&[(key.clone(), saved.uncommitted_span())]).await.check(key)?;
     let precondition = current.map_or(Precondition::Absent, |current| Precondition::Blob(current.entry.entry.blob));
     let entry = client.restore_unfinished(key, number, precondition).await?;
     Ok(RevertReport { replaced, ..RevertReport::new(key, &entry, true) })

@@ -1,29 +1,69 @@
-//! Restores deleted files. It changes no key that exists.
+//! Restores deleted files and unfinished versions. Only the latter can replace a file, and only on request.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use cairn_client::{Client, ClientError, Key, Point, Scope};
+use cairn_client::{Client, ClientError, FormerKeys, Key, KeyVersion, Point, Scope};
 use cairn_proto::records::{StampedEntry, literal_start};
-use cairn_report::{ExitStatus, Failure, Reporter};
+use cairn_report::{ExitStatus, Failure, Reporter, plural};
 use futures_util::{StreamExt, TryStreamExt};
 use serde::Serialize;
 
-use crate::action::{Action, Outcome};
-use crate::decision::{Extent, KeyCase, LONE_JOURNAL, Obstacles, decide};
+use crate::action::{Action, Operation, Outcome, Phase};
+use crate::decision::{Conflict, Extent, KeyCase, LONE_JOURNAL, Obstacles, decide};
 use crate::deleted_files::DeletedFiles;
 use crate::exactness::Exactness;
 use crate::executor::Executor;
-use crate::journals::is_stale_journal;
-use crate::key_streams::{Keys, is_marker, parents_first};
+use crate::journals::{database_versions, is_stale_journal};
+use crate::key_streams::{Keys, concurrently, former_keys, is_marker, parents_first};
 use crate::namesakes::{find_taken_names, namesake_of};
 use crate::parents::{Span, span_at, span_of};
 use crate::settings::SettingCounts;
 use crate::states::{Comparison, HeldState};
 
-/// The wanted state of a missing key.
+const NEWER_FILE: Conflict = "has changed since its unfinished version was saved; see cairn versions and cairn revert";
+const DATABASE: Conflict =
+    "is a SQLite database, whose unfinished version may end within a transaction; see cairn versions and cairn revert";
+
+/// The wanted state of a key.
 struct Deleted {
     span: Span,
     entry: Option<StampedEntry>,
+    /// The number of the unfinished version that has this state.
+    unfinished: Option<u64>,
+    /// The file that the unfinished version replaces. Otherwise the key is missing.
+    replaced: Option<StampedEntry>,
+}
+
+impl From<KeyVersion> for Deleted {
+    fn from(version: KeyVersion) -> Self {
+        let (entry, details) = (Some(version.entry), version.unfinished.as_ref());
+        let span = if details.is_some() { version.uncommitted_span() } else { span_of(&version) };
+        Self { span, entry, unfinished: details.map(|_| version.since_index), replaced: details.and_then(|it| it.file) }
+    }
+}
+
+impl Deleted {
+    /// Returns the action for `key`. `databases` has the replaced files that are SQLite databases.
+    fn plan(self, key: &Key, obstacles: &Obstacles, databases: &HashSet<Key>) -> Result<Option<Action>, Conflict> {
+        let Self { span, entry, unfinished, replaced } = self;
+        let action = match entry.zip(replaced) {
+            None => decide(&KeyCase::new(key, span, [entry, None], Extent::MissingKeys), obstacles)?,
+            Some(_) if obstacles.lone_journals.contains(key) => return Err(LONE_JOURNAL),
+            Some(_) if databases.contains(key) => return Err(DATABASE),
+            Some((saved, file)) if is_newer(&file, &saved) => return Err(NEWER_FILE),
+            Some((_, file)) => {
+                let restore = Operation::Restore(Some(file.entry));
+                Some(Action::new(key.clone(), span, Phase::of(key, entry, replaced), restore))
+            }
+        };
+        Ok(action.map(|action| Action { unfinished, ..action }))
+    }
+}
+
+/// Returns whether `file` may have later work than `saved`. A version from a backup has a new serial, but its old time.
+fn is_newer(file: &StampedEntry, saved: &StampedEntry) -> bool {
+    let mtime = |it: &StampedEntry| (it.entry.attributes.mtime_seconds, it.entry.attributes.mtime_nanoseconds);
+    file.entry.serial > saved.entry.serial || mtime(file) > mtime(saved)
 }
 
 /// The output of `undelete --json`.
@@ -51,9 +91,39 @@ pub struct Undelete<'a> {
 impl Undelete<'_> {
     /// Restores the last version of each deleted file.
     pub async fn restore_deleted(&self, deleted: &DeletedFiles<'_>) -> Result<(UndeleteReport, ExitStatus), Failure> {
-        let keys =
-            deleted.stream().map_ok(|(key, last)| (key, Deleted { span: span_of(&last), entry: Some(last.entry) }));
+        let keys = deleted.with_unfinished().map_ok(|(key, last)| (key, last.into()));
         self.client.in_batches(self.restore_all(keys.boxed(), false)).await
+    }
+
+    /// Restores the newest abandoned version of each matching key. Unless `replaces`, fails before the first change if
+    /// any of the files exists.
+    pub async fn restore_abandoned(
+        &self,
+        pattern: &str,
+        replaces: bool,
+    ) -> Result<(UndeleteReport, ExitStatus), Failure> {
+        let list = || former_keys(self.client, FormerKeys::Abandoned, pattern).map_ok(|(key, it)| (key, it.into()));
+        if !replaces {
+            let count = |sum, (_, it): (Key, Deleted)| async move { Ok(sum + u64::from(it.replaced.is_some())) };
+            if let existing @ 1.. = list().try_fold(0, count).await? {
+                let files = plural(existing, "existing file");
+                return Err(Failure::Unconfirmed(format!("this would replace {files} (see cairn ls --unfinished)")));
+            }
+        }
+        let confirmed =
+            move |(key, it): (Key, Deleted)| (key, Deleted { replaced: it.replaced.filter(|_| replaces), ..it });
+        self.client.in_batches(self.restore_all(list().map_ok(confirmed).boxed(), false)).await
+    }
+
+    /// Returns the keys in `batch` whose current files are SQLite databases.
+    async fn find_databases(&self, batch: &[(Key, Deleted)]) -> Result<HashSet<Key>, ClientError> {
+        let replaced: Vec<Key> =
+            batch.iter().filter(|(_, it)| it.replaced.is_some()).map(|(key, _)| key.clone()).collect();
+        let client = self.client;
+        let checks = concurrently(replaced.into_iter().map(|key| async move {
+            Ok::<_, ClientError>((!database_versions(client, &key).await?.is_empty()).then_some(key))
+        }));
+        Ok(checks.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
     }
 
     /// Restores the matching keys that existed at `point` and are missing now.
@@ -68,7 +138,8 @@ impl Undelete<'_> {
         exactness.check(&past.view, Scope::Pattern(pattern), self.reporter).await?;
         let comparison = Comparison { wanted: &past.view, current: &present };
         let missing = comparison.differences(pattern, |_, difference| difference.current.is_none());
-        let keys = missing.map_ok(|(key, found)| (key, Deleted { span: span_at(past.index), entry: found.wanted }));
+        let deleted = |entry| Deleted { span: span_at(past.index), entry, unfinished: None, replaced: None };
+        let keys = missing.map_ok(|(key, found)| (key, deleted(found.wanted)));
         let result = self.client.in_batches(self.restore_all(keys.boxed(), true)).await?;
         past.release().await.map(|()| result)
     }
@@ -114,8 +185,9 @@ impl Undelete<'_> {
         while let Some(listed) = batches.try_next().await? {
             let obstacles = self.find_obstacles(&listed, is_one_state).await?;
             let (mut actions, mut returned) = (Vec::new(), Vec::new());
-            for (key, Deleted { span, entry }) in listed {
-                match decide(&KeyCase::new(&key, span, [entry, None], Extent::MissingKeys), &obstacles) {
+            let databases = self.find_databases(&listed).await?;
+            for (key, deleted) in listed {
+                match deleted.plan(&key, &obstacles, &databases) {
                     Ok(action) => actions.extend(action),
                     Err(LONE_JOURNAL) => report.skipped_journals += 1,
                     Err(conflict) => executor.refuse(&key, conflict)?,
@@ -128,7 +200,8 @@ impl Undelete<'_> {
                 for (action, outcome) in batch.iter().zip(outcomes) {
                     match outcome {
                         Outcome::Done { restored } => {
-                            returned.push((action.key.clone(), action.span.start));
+                            returned
+                                .extend(action.unfinished.is_none().then(|| (action.key.clone(), action.span.start)));
                             report.restored_files += 1;
                             report.restored_bytes += restored.map_or(0, |entry| entry.size_bytes);
                         }

@@ -18,3 +18,4 @@ mod taken_names;
 mod trees;
 mod typed_lines;
 mod undo;
+mod unfinished;

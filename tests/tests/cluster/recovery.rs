@@ -5,4 +5,5 @@ mod lost_majority;
 mod master_backup_files;
 mod master_backups;
 mod master_restore;
+mod open_files;
 mod outdated_metadata;

@@ -67,3 +67,8 @@ pub(crate) async fn nothing_deleted(client: &Client, pattern: &str) -> Failure {
         Err(error) => error.into(),
     }
 }
+
+/// Returns the failure of a command that has found no abandoned version.
+pub(crate) fn nothing_unfinished() -> Failure {
+    Failure::NotFound("no matching key has an unfinished version whose writer has left".to_owned())
+}

@@ -310,11 +310,13 @@ impl Restore {
             return Ok(());
         }
         let deleted = DeletedFiles::new(client, &pattern, None).await?;
-        let mut keys = merge(entries(&self.past, &pattern), deleted.stream());
+        let mut keys = merge(entries(&self.past, &pattern), deleted.with_unfinished());
         while let Some((key, states)) = keys.try_next().await? {
             if let (None, Some(last)) = states {
                 steps.add(Effect::Other, &key);
-                steps.add_settings(client, key, last.since_index).await?;
+                if last.unfinished.is_none() {
+                    steps.add_settings(client, key, last.since_index).await?;
+                }
             }
         }
         Ok(())

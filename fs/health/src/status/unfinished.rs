@@ -6,6 +6,9 @@ use serde::Serialize;
 
 /// Maximum number of versions that the text names.
 const NAMED_LIMIT: usize = 10;
+/// The commands that list and restore all versions.
+const LIST_ALL: &str = "cairn ls --unfinished -l 's3://*'";
+const RESTORE_ALL: &str = "cairn undelete --unfinished 's3://*' --yes";
 
 /// The field `unfinished_versions` of `cairn status --json`.
 #[derive(Debug, Serialize)]
@@ -13,6 +16,8 @@ pub struct UnfinishedVersions {
     count: u64,
     /// The first versions that the caller may read.
     first: Vec<UnfinishedLine>,
+    list_all: &'static str,
+    restore_all: &'static str,
 }
 
 #[derive(Debug, Serialize)]
@@ -42,7 +47,8 @@ impl From<AbandonedVersion> for UnfinishedLine {
 
 impl UnfinishedVersions {
     pub(super) fn new(count: u64, first: Vec<AbandonedVersion>) -> Self {
-        Self { count, first: first.into_iter().map(UnfinishedLine::from).collect() }
+        let first = first.into_iter().map(UnfinishedLine::from).collect();
+        Self { count, first, list_all: LIST_ALL, restore_all: RESTORE_ALL }
     }
 
     pub(super) fn hide_names(&mut self) {
@@ -59,9 +65,8 @@ impl UnfinishedVersions {
                 .push(format!("  {key} ({size}, saved at {saved_at})\n    restore: {restore}\n    discard: {discard}"));
         }
         let unnamed = self.count.saturating_sub(lines.len() as u64 - 1);
-        lines.extend(
-            (unnamed > 0).then(|| format!("  {unnamed} not shown; see cairn status --json as an administrator")),
-        );
+        lines.extend((unnamed > 0).then(|| format!("  {unnamed} not shown; list all: {LIST_ALL}")));
+        lines.extend((self.count > 1).then(|| format!("  restore all, also over existing files: {RESTORE_ALL}")));
         (self.count > 0).then(|| lines.join("\n"))
     }
 }

@@ -51,7 +51,7 @@ pub(super) async fn find_uncommitted(
     let mut keys: Vec<Key> = removals.keys().copied().filter(is_outside).cloned().collect();
     if keys.len() < removals.len() {
         let mut refused = former_keys(client, FormerKeys::WithRefusedVersions, &pattern);
-        while let Some((key, ())) = refused.try_next().await? {
+        while let Some((key, _)) = refused.try_next().await? {
             keys.extend(removals.contains_key(&key).then_some(key));
         }
     }

@@ -147,6 +147,32 @@ fn cluster() -> Option<DevCluster> {
     fuse::is_usable().then(|| DevCluster::start(ClusterOptions::small().secure()))
 }
 
+const UNFINISHED: &str = r#"
+mkdir -m 755 m/home; install -d -m 700 -o 1001 m/home/ann; install -d -m 755 -o 1002 m/home/bob
+ann 'echo old >home/ann/old'; sync m/home; mkdir other; mkfifo ready
+CAIRN_ACCESS_KEY_FILE=$ADMINISTRATOR cairn mount other --masters $MASTERS -o directories,commit=200ms >ready & crashed=$!
+read -r <ready
+python3 -Sc '
+import os, signal
+for name, user in ("ann/new", 1001), ("ann/old", 1001), ("bob/secret", 1002):
+    handle = os.open(f"other/home/{name}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    os.fchown(handle, user, user), os.write(handle, b"saved")
+signal.pause()' & writer=$!
+trap 'kill $writer' EXIT
+for name in ann/new ann/old bob/secret; do eventually 1 eval "cairn versions m/home/$name | grep -c ' 5 .*unfinished'"; done
+kill -9 $crashed
+eventually $'home/ann/new\nhome/ann/old\nhome/bob/secret' ann 'cairn ls --unfinished'
+same home/bob/secret bob 'cairn ls --deleted'
+
+# The private directory did not have this name at the save.
+mv m/home/ann m/home/anna; sync m/home
+same home/bob/secret eve 'cairn ls --unfinished'
+refused 'may not read' ann 'cairn undelete home/bob/secret'
+refused 'would replace 1 existing file' ann 'cairn undelete --unfinished -r home/anna'
+ann 'cairn undelete --unfinished -r home/anna --yes'; bob 'cairn undelete home/bob/secret'
+eventually savedsavedsaved cat m/home/anna/new m/home/anna/old m/home/bob/secret
+"#;
+
 fn run_with(options: &str, script: &str) {
     let Some(cluster) = cluster() else { return };
     // Outside the cluster's directory, which other users cannot enter.
@@ -164,6 +190,11 @@ fn users_of_a_shared_mount_undo_their_own_accidents() {
 #[test]
 fn history_shows_and_changes_nothing_that_the_modes_forbid() {
     run_with("allow_other,directories", PRIVATE_NAMES);
+}
+
+#[test]
+fn users_of_a_shared_mount_restore_only_their_own_unfinished_versions() {
+    run_with("allow_other,directories", UNFINISHED);
 }
 
 #[test]

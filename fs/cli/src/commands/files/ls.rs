@@ -1,18 +1,19 @@
 use bytesize::ByteSize;
 use cairn_backup::SpecialFile;
-use cairn_client::{Client, ClientError, FoundDirectory, NamePage, PageDetail, Point, Scope};
+use cairn_client::{Client, ClientError, FormerKeys, FoundDirectory, KeyVersion, NamePage, PageDetail, Point, Scope};
 use cairn_proto::records::{
     Attributes, DEFAULT_OWNER, DELIMITER, FileKind, Key, KeyEntry, literal_start, prefix_pattern,
 };
 use cairn_report::{ExitStatus, Failure, precise_time};
-use cairn_undo::DeletedFiles;
+use cairn_undo::key_streams::{Keys, former_keys};
+use cairn_undo::{DeletedFiles, VERSION_PREFIX};
 use clap::Args;
 use futures_util::TryStreamExt;
 use serde::Serialize;
 
 use crate::arguments::history_point::{AtArguments, parse_point};
 use crate::connection::ClusterArguments;
-use crate::keys::directory_note::nothing_deleted;
+use crate::keys::directory_note::{nothing_deleted, nothing_unfinished};
 use crate::names::{Name, Role, resolve_or_here};
 use crate::output::{ConsoleReporter, console, mtime};
 
@@ -52,6 +53,10 @@ pub(crate) struct LsArguments {
     #[arg(long, conflicts_with = "at")]
     deleted: bool,
 
+    /// List the files that have an unfinished version whose writer has left; with -l, show that version
+    #[arg(long, conflicts_with_all = ["at", "deleted", "directory"])]
+    unfinished: bool,
+
     /// With --deleted, only the files that were deleted after POINT; see --at
     #[arg(long, value_name = "POINT", value_parser = parse_point, requires = "deleted")]
     since: Option<Point>,
@@ -81,6 +86,9 @@ struct ListedKey<'a> {
     special: Option<SpecialFile>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted_at: Option<String>,
+    /// The value for `--at` that selects the listed version, if that is an unfinished one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unfinished: Option<String>,
 }
 
 /// The line of `ls -d --json` for a subdirectory. It has a time and a blob id only if its marker exists.
@@ -103,7 +111,7 @@ impl LsArguments {
 
     pub(crate) async fn run(mut self) -> Result<ExitStatus, Failure> {
         let role = if self.directory { Role::Prefix } else { Role::Pattern };
-        if self.deleted {
+        if self.deleted || self.unfinished {
             self.cluster.allow_route_through_mount();
         }
         let name = resolve_or_here(&mut self.cluster, self.pattern.as_deref(), role).await?;
@@ -112,10 +120,14 @@ impl LsArguments {
     }
 
     async fn list(&self, client: &Client, name: Name) -> Result<(), Failure> {
-        let name = if self.deleted || self.at.point().is_some() { name.or_former_path(client).await? } else { name };
+        let is_past = self.deleted || self.unfinished || self.at.point().is_some();
+        let name = if is_past { name.or_former_path(client).await? } else { name };
         let pattern = name.tree_pattern();
         let found = if self.deleted {
-            self.list_deleted(client, &name, &pattern).await?
+            let deleted = DeletedFiles::new(client, &pattern, self.since.as_ref()).await?;
+            self.list_versions(&name, deleted.with_unfinished()).await?
+        } else if self.unfinished {
+            self.list_versions(&name, former_keys(client, FormerKeys::Abandoned, &pattern)).await?
         } else if self.directory {
             self.list_directory(client, &name).await?
         } else {
@@ -124,6 +136,7 @@ impl LsArguments {
         console::flush()?;
         match &self.pattern {
             Some(_) if !found && self.deleted => Err(nothing_deleted(client, &pattern).await),
+            Some(_) if !found && self.unfinished => Err(nothing_unfinished()),
             Some(given) if !found && !name.is_top() => Err(ClientError::KeyNotFound { key: given.clone() }.into()),
             _ => Ok(()),
         }
@@ -225,20 +238,22 @@ impl LsArguments {
         }
     }
 
-    /// Prints the matching deleted keys. Returns false if there are none.
-    async fn list_deleted(&self, client: &Client, name: &Name, pattern: &str) -> Result<bool, Failure> {
-        let deleted = DeletedFiles::new(client, pattern, self.since.as_ref()).await?;
-        let (mut files, mut found) = (deleted.stream(), false);
-        while let Some((key, version)) = files.try_next().await? {
+    /// Prints the keys of deleted files or unfinished versions. Returns false if there are none.
+    async fn list_versions(&self, name: &Name, mut versions: Keys<'_, KeyVersion>) -> Result<bool, Failure> {
+        let mut found = false;
+        while let Some((key, version)) = versions.try_next().await? {
             found = true;
-            self.print(&key, &name.show(key.as_str()), &version.entry.entry, version.ended_at_ms.map(precise_time))?;
+            self.print(&key, &name.show(key.as_str()), &version.entry.entry, Some(&version))?;
         }
         Ok(found)
     }
 
-    fn print(&self, key: &Key, shown: &str, entry: &KeyEntry, deleted_at: Option<String>) -> Result<(), Failure> {
+    fn print(&self, key: &Key, shown: &str, entry: &KeyEntry, version: Option<&KeyVersion>) -> Result<(), Failure> {
+        let deleted_at = version.filter(|_| self.deleted).and_then(|it| it.ended_at_ms).map(precise_time);
         if self.json {
-            console::json(&ListedKey { deleted_at, ..ListedKey::new(key, entry) })
+            let unfinished = version.filter(|it| it.unfinished.is_some());
+            let unfinished = unfinished.map(|it| format!("{VERSION_PREFIX}{}", it.since_index));
+            console::json(&ListedKey { deleted_at, unfinished, ..ListedKey::new(key, entry) })
         } else if self.long {
             console::line(long_line(
                 shown,
@@ -262,6 +277,7 @@ impl<'a> ListedKey<'a> {
             symlink: entry.attributes.is_symlink(),
             special: SpecialFile::of(&entry.attributes),
             deleted_at: None,
+            unfinished: None,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `cairn snapshot`: names a state of all keys and keeps it.
 
 mod lock;
+mod open_files;
 mod schedule;
 
 use cairn_client::{Client, HistoryError};
@@ -10,6 +11,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use self::lock::{lock, parse_period};
+use self::open_files::CreatedSnapshot;
 use self::schedule::{ScheduleArguments, ScheduleList, unschedule};
 use crate::connection::{ClusterArguments, QueryArguments};
 use crate::invocation::Invocation;
@@ -84,6 +86,10 @@ struct CreateArguments {
     /// Confirm the lock
     #[arg(long)]
     yes: bool,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
 
     #[command(flatten)]
     cluster: ClusterArguments,
@@ -162,8 +168,14 @@ impl CreateArguments {
         } else {
             client.create_snapshot_of(&name, &prefix).await?
         };
-        let exists = || Failure::Exists("the snapshot already exists; choose another name".to_owned());
-        is_created.then_some(ExitStatus::Done).ok_or_else(exists)
+        if !is_created {
+            return Err(Failure::Exists("the snapshot already exists; choose another name".to_owned()));
+        }
+        let created = CreatedSnapshot::read(client, &self.name, scope.prefix()).await?;
+        if self.json {
+            console::json(&created)?;
+        }
+        Ok(ExitStatus::Done)
     }
 }
 

@@ -8,15 +8,17 @@ use clap::Args;
 use super::preview::ask;
 use crate::arguments::history_point::{InexactArgument, POINT_FORMS, parse_point};
 use crate::connection::ClusterArguments;
-use crate::keys::directory_note::{Contents, note_contents, nothing_deleted};
+use crate::keys::directory_note::{Contents, note_contents, nothing_deleted, nothing_unfinished};
 use crate::names::{Name, Role, resolve};
 use crate::output::console;
 
 /// Arguments of `cairn undelete`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  cairn undelete notes.txt\n  cairn undelete '*.jpg' --at 10m\n  cairn undelete -r photos --at 14:05"
+    after_help = "Examples:\n  cairn undelete notes.txt\n  cairn undelete '*.jpg' --at 10m\n  cairn undelete -r photos --at 14:05\n  \
+    cairn undelete --unfinished -r jobs --yes"
 )]
+#[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct UndeleteArguments {
     /// A file or a pattern, as in `cairn ls --deleted`
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -37,7 +39,11 @@ pub(crate) struct UndeleteArguments {
     #[command(flatten)]
     inexact: InexactArgument,
 
-    /// Restore all matching files although they were deleted at different times
+    /// Restore only the unfinished versions whose writers have left, also over existing files
+    #[arg(long, conflicts_with_all = ["at", "since"])]
+    unfinished: bool,
+
+    /// Restore all matching files although they were deleted at different times; with --unfinished, replace files
     #[arg(long)]
     yes: bool,
 
@@ -74,6 +80,8 @@ impl UndeleteArguments {
         let undelete = Undelete { client, reporter: name, named: name.text() };
         let (report, status) = if let Some(point) = &self.at {
             undelete.restore_state(&pattern, point, self.inexact.exactness()).await?
+        } else if self.unfinished {
+            undelete.restore_abandoned(&pattern, self.yes).await?
         } else {
             let deleted = DeletedFiles::new(client, &pattern, self.since.as_ref()).await?;
             if self.since.is_none() && !self.yes {
@@ -93,6 +101,9 @@ impl UndeleteArguments {
     }
 
     async fn explain_no_match(&self, client: &Client, pattern: &str) -> Result<Failure, Failure> {
+        if self.unfinished {
+            return Ok(nothing_unfinished());
+        }
         let existing = client.list(pattern, None, 1).await?.keys;
         if existing.iter().any(|(key, _)| escape_pattern(key.as_str()) == pattern) {
             let why =

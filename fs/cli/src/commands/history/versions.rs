@@ -69,7 +69,7 @@ struct VersionLine {
     size: u64,
     mtime: String,
     uuid: String,
-    /// The change that ended the version, `current`, `refused` or `unfinished`.
+    /// The change that ended the version, `current`, `refused`, `unfinished` or `former_unfinished`.
     end: &'static str,
     ended_at: Option<String>,
     /// The origins of the changes that wrote the contents and ended the version; null if the history does not have them.
@@ -153,13 +153,15 @@ async fn discard(client: &Client, key: &Key, point: &Point, is_confirmed: bool) 
         if client.discard_unfinished(key, number).await? {
             return Ok(());
         }
-    } else if let Some(saved) =
-        uncommitted_version(client, key, Some(point)).await?.filter(|it| it.end == VersionEnd::Unfinished)
+    } else if let Some(saved) = uncommitted_version(client, key, Some(point)).await?
+        && saved.end == VersionEnd::Unfinished
+        && !saved.is_former_unfinished()
     {
         let size = size(saved.entry.entry.size_bytes);
         return Err(Failure::Unconfirmed(format!("this would permanently delete the unfinished version ({size})")));
     }
-    Err(Failure::NotFound(format!("the file has no unfinished {VERSION_PREFIX}{number} (see cairn versions)")))
+    let why = format!("the file has no unfinished {VERSION_PREFIX}{number}, or only a former one (see cairn versions)");
+    Err(Failure::NotFound(why))
 }
 
 /// Gives each version that only has new attributes the origin of its contents. `history` is newest first.
@@ -195,7 +197,7 @@ async fn print_json(client: &Client, key: &Key, history: Vec<KeyVersion>) -> Res
 impl From<KeyVersion> for VersionLine {
     fn from(version: KeyVersion) -> Self {
         let entry = version.entry.entry;
-        let end = cairn_undo::end_name(version.end);
+        let end = if version.is_former_unfinished() { "former_unfinished" } else { cairn_undo::end_name(version.end) };
         Self {
             at: format!("{VERSION_PREFIX}{}", version.since_index),
             size: entry.size_bytes,

@@ -2,12 +2,12 @@
 
 use std::future::ready;
 
-use cairn_client::{Client, ClientError, DirectoryChange, KeyView};
-use cairn_proto::records::{Key, Precondition, StampedEntry, bucket_of, prefix_pattern};
+use cairn_client::{Client, ClientError, DirectoryChange, FormerKeys, KeyView};
+use cairn_proto::records::{Key, Precondition, StampedEntry, bucket_of, escape_pattern, prefix_pattern};
 use cairn_report::{ExitStatus, Failure, KeyLoop, plural, size};
 use cairn_undo::keeps_versions;
 use cairn_undo::key_streams::{
-    CONCURRENT_KEYS, Keys, children_first, contents_pattern, entries, is_marker, keys_in_history, merge,
+    self, CONCURRENT_KEYS, Keys, children_first, contents_pattern, entries, is_marker, keys_in_history, merge,
 };
 use cairn_undo::object_versions::VersionsOf;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -68,20 +68,25 @@ impl TreeRemoval<'_> {
         pattern: &'a str,
     ) -> Result<Keys<'a, Option<StampedEntry>>, Failure> {
         let prefix = self.name.prefix();
-        let former = if self.purges { former_keys(view.client(), prefix, pattern) } else { stream::empty().boxed() };
+        let former =
+            if self.purges { former_keys(view.client(), prefix, pattern) } else { abandoned(view.client(), pattern) };
         let tree = merge(entries(view, pattern), former).map_ok(|(key, (current, _))| (key, current));
         let tree = if self.name.may_be_directory() { tree.boxed() } else { stream::empty().boxed() };
         let file = match view.entry(key).await {
             _ if !self.name.may_be_file() => None,
             // The rights of an access key may begin at the directory.
             Err(ClientError::AccessDenied { .. }) => None,
-            Ok(None) if !self.purges || !self.has_versions(key).await? => None,
+            Ok(None) if !self.has_versions(key).await? => None,
             entry => Some(Ok((key.clone(), entry?))),
         };
         Ok(stream::iter(file).chain(tree).boxed())
     }
 
+    /// Returns whether the missing `key` has versions that this command deletes.
     async fn has_versions(&self, key: &Key) -> Result<bool, ClientError> {
+        if !self.purges {
+            return Ok(abandoned(self.client, &escape_pattern(key.as_str())).try_next().await?.is_some());
+        }
         Ok(!self.client.all_versions(key).await?.is_empty() || VersionsOf::Key(key.as_str()).exist(self.client).await?)
     }
 
@@ -99,6 +104,8 @@ impl TreeRemoval<'_> {
             let noncurrent = objects.text().map_or_default(|text| format!(" ({text})"));
             let locked = locked_suffix(objects);
             format!("{deletion} and {}, with all their versions{noncurrent}{locked}", plural(former, "former key"))
+        } else if former > 0 {
+            format!("the history is off, so {deletion} and {}", plural(former, "unfinished file"))
         } else {
             format!("the history is off, so {deletion}")
         })
@@ -148,4 +155,11 @@ fn former_keys<'a>(client: &'a Client, prefix: &str, pattern: &'a str) -> Keys<'
     let latest = VersionsOf::Prefix(prefix).recorded(client).try_filter(|listed| ready(listed.version.is_latest));
     let versioned = latest.map_ok(|listed| (listed.key, ())).boxed();
     merge(keys_in_history(client, pattern), versioned).map_ok(|(key, _)| (key, ())).boxed()
+}
+
+/// Lists the matching keys that have abandoned versions. Without the read right, which that needs, the versions still go
+/// with the markers of their directories.
+fn abandoned<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()> {
+    let keys = key_streams::former_keys(client, FormerKeys::Abandoned, pattern).map_ok(|(key, _)| (key, ()));
+    keys.take_while(|listed| ready(!matches!(listed, Err(ClientError::AccessDenied { .. })))).boxed()
 }
