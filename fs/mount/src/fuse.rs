@@ -31,6 +31,7 @@ mod deadline;
 mod description;
 mod descriptors;
 mod directory_nodes;
+mod early_invalidations;
 mod error;
 mod first_connection;
 mod fusermount;
@@ -297,11 +298,12 @@ impl Mount {
         let (point, session, device) = mounting
             .await
             .map_err(|panic| MountError::BadPath { path: path.to_path_buf(), why: panic.to_string() })??;
-        files.set_name_cache(Arc::new(KernelNotifier::start(session.notifier(), nodes, &device, &point)?));
+        let notifier = Arc::new(KernelNotifier::start(session.notifier(), nodes, &device, &point)?);
+        files.set_name_cache(notifier.clone());
         let (watcher, connecting) = (files.clone(), connection.clone());
         let following = AbortOnDropHandle::new(tokio::spawn(async move {
             connecting.establish(&watcher).await;
-            tokio::join!(watcher.watch_changes(), watcher.store_periodically());
+            tokio::join!(watcher.watch_changes(), watcher.store_periodically(), notifier.repeat_refused(&watcher));
         }));
         if let Ok(outcome) = tokio::time::timeout(REFUSAL_TIMEOUT, connection.outcome()).await {
             outcome.map_err(store_error)?;

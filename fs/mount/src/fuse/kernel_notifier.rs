@@ -9,15 +9,17 @@ use fuser::{INodeNo, Notifier};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use nix::errno::Errno;
-use nix::libc::{ENOTSUP, iovec, writev};
+use nix::libc::{iovec, writev};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::MountError;
 use super::directory_nodes::DirectoryNodes;
+use super::early_invalidations::EarlyInvalidations;
 use super::mount_point::MountPoint;
 use super::mount_table::is_mount_point_anywhere;
-use crate::filesystem::{Inode, Invalidation, NameCache};
+use crate::filesystem::{FileSystem, Inode, Invalidation, NameCache};
 
 /// The capacity of the invalidation queue. When it is full, names are left to expire and watch events wait.
 const INVALIDATION_QUEUE_LIMIT: usize = 1024;
@@ -25,10 +27,15 @@ const INVALIDATION_QUEUE_LIMIT: usize = 1024;
 const ATTRIBUTES_ONLY: i64 = -1;
 /// The length that extends an invalidation to the end of the file.
 const TO_THE_END: i64 = 0;
+/// The size of the header of a notification.
+const HEADER_BYTES: usize = 16;
+/// The codes of `FUSE_NOTIFY_INVAL_INODE` and `FUSE_NOTIFY_INVAL_ENTRY`. `fuser` hides that the kernel lacks the item.
+const NOTIFY_INODE: u32 = 2;
+const NOTIFY_ENTRY: u32 = 3;
+/// The flag `FUSE_EXPIRE_ONLY` of the latter.
+const EXPIRE_ONLY: u32 = 1;
 /// The code of `FUSE_NOTIFY_PRUNE`, which Linux has since 6.18 and `fuser` lacks.
 const NOTIFY_PRUNE: u32 = 9;
-/// The size of that notification for one inode.
-const PRUNE_BYTES: u32 = 40;
 /// The code of `FUSE_NOTIFY_STORE`.
 const NOTIFY_STORE: u32 = 4;
 /// The size of that notification for one byte.
@@ -40,16 +47,28 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 enum Job {
     Invalidate(Invalidation),
     Expire(Invalidation),
+    /// Sends an item again that the kernel has refused since this time.
+    Repeat(Invalidation, Instant),
     /// Evicts an unused inode. An older kernel can only invalidate its name.
     Evict(Inode, Invalidation),
     /// Dropped when all earlier jobs are done.
     Flush(oneshot::Receiver<()>),
 }
 
+/// The state of the invalidation thread.
+struct Worker {
+    nodes: Arc<DirectoryNodes>,
+    device: Arc<OwnedFd>,
+    early: Arc<EarlyInvalidations>,
+    /// Whether the kernel can expire a name, which it can since Linux 6.2.
+    can_expire: bool,
+}
+
 /// Sends cache invalidations to the kernel. The kernel takes the directory's lock to invalidate a name, so this runs on
 /// a dedicated thread that no request waits for.
 pub(super) struct KernelNotifier {
     queue: Sender<Job>,
+    early: Arc<EarlyInvalidations>,
     notifier: Notifier,
     device: Arc<OwnedFd>,
     /// The file system's `major:minor` in mount tables.
@@ -66,34 +85,22 @@ impl KernelNotifier {
         let failed = |source| MountError::Mount { path: point.path().to_path_buf(), source };
         let device = Arc::new(device.try_clone().map_err(failed)?);
         let (queue, receiver) = channel(INVALIDATION_QUEUE_LIMIT);
-        std::thread::Builder::new()
-            .name("kernel-names".to_owned())
-            .spawn({
-                let (notifier, device) = (notifier.clone(), Arc::clone(&device));
-                move || Self::work(&notifier, &nodes, &device, receiver)
-            })
-            .map_err(failed)?;
-        Ok(Self { queue, notifier, device, device_number: point.device_number().map(String::from) })
+        let early = Arc::new(EarlyInvalidations::default());
+        // No node has this id, so only the support is tested.
+        let can_expire = notifier.expire_entry(INodeNo(0), OsStr::new("none")).is_ok();
+        let worker = Worker { nodes, device: Arc::clone(&device), early: Arc::clone(&early), can_expire };
+        let thread = std::thread::Builder::new().name("kernel-names".to_owned());
+        thread.spawn(move || worker.run(receiver)).map_err(failed)?;
+        Ok(Self { queue, early, notifier, device, device_number: point.device_number().map(String::from) })
     }
 
-    fn work(notifier: &Notifier, nodes: &DirectoryNodes, device: &OwnedFd, mut queue: Receiver<Job>) {
-        let send = |what: &Invalidation, notify: fn(&Notifier, INodeNo, &Invalidation) -> io::Result<()>| {
-            for node in nodes.nodes(what.inode()) {
-                if let Err(error) = notify(notifier, node, what) {
-                    tracing::debug!(invalidation = %what, %error, "cannot invalidate the kernel's cache");
+    /// Repeats the refused invalidations for which the kernel may still store a reply of `files`. Runs until dropped.
+    pub(super) async fn repeat_refused(&self, files: &FileSystem) {
+        loop {
+            for (what, first_at) in self.early.next_due().await {
+                if files.has_counted_lookup(&what) {
+                    self.queue(Job::Repeat(what, first_at)).await;
                 }
-            }
-        };
-        while let Some(job) = queue.blocking_recv() {
-            match job {
-                Job::Invalidate(what) => send(&what, invalidate),
-                Job::Expire(what) => send(&what, expire),
-                Job::Evict(inode, name) => {
-                    if nodes.nodes(inode).into_iter().try_for_each(|node| prune(device, node)).is_err() {
-                        send(&name, invalidate);
-                    }
-                }
-                Job::Flush(done) => drop(done),
             }
         }
     }
@@ -111,34 +118,84 @@ impl KernelNotifier {
     }
 }
 
-/// Sends `what` for `node`, which is a node of [`Invalidation::inode`].
-fn invalidate(notifier: &Notifier, node: INodeNo, what: &Invalidation) -> io::Result<()> {
-    match what {
-        Invalidation::Name(_, name) => notifier.inval_entry(node, OsStr::new(name)),
-        // Before Linux 6.2 this fails, and the name expires within a second.
-        Invalidation::DirectoryName(_, name) => notifier.expire_entry(node, OsStr::new(name)),
-        Invalidation::Listing(_) => notifier.inval_inode(node, 0, TO_THE_END),
-        Invalidation::Attributes(_) => notifier.inval_inode(node, ATTRIBUTES_ONLY, TO_THE_END),
+impl Worker {
+    fn run(&self, mut queue: Receiver<Job>) {
+        while let Some(job) = queue.blocking_recv() {
+            match job {
+                Job::Invalidate(what) => self.send_or_repeat(what, false, None),
+                // Without the expiry, the name of a file would stay valid for minutes.
+                Job::Expire(what) => self.send_or_repeat(what, self.can_expire, None),
+                // The name may be right by now, and something may be mounted on it.
+                Job::Repeat(what, first_at) => self.send_or_repeat(what, true, Some(first_at)),
+                Job::Evict(inode, name) => {
+                    if self.nodes.nodes(inode).into_iter().try_for_each(|node| prune(&self.device, node)).is_err() {
+                        self.send(&name, false);
+                    }
+                }
+                Job::Flush(done) => drop(done),
+            }
+        }
+    }
+
+    fn send_or_repeat(&self, what: Invalidation, only_expires: bool, first_at: Option<Instant>) {
+        // The name of a directory is cached for a second, and a late expiry would look like a refused move.
+        let may_repeat = matches!(what, Invalidation::Name(..) | Invalidation::Attributes(_));
+        if !self.send(&what, only_expires) && may_repeat {
+            let now = Instant::now();
+            self.early.add(what, first_at.unwrap_or(now), now);
+        }
+    }
+
+    /// Sends `what` for each node of its inode. Returns false if the kernel has the item under none of them.
+    fn send(&self, what: &Invalidation, only_expires: bool) -> bool {
+        let mut is_known = false;
+        for node in self.nodes.nodes(what.inode()) {
+            let sent = match what {
+                Invalidation::Name(_, name) if !only_expires => invalidate_entry(&self.device, node, name, 0),
+                Invalidation::Name(_, name) | Invalidation::DirectoryName(_, name) if self.can_expire => {
+                    invalidate_entry(&self.device, node, name, EXPIRE_ONLY)
+                }
+                // Such a kernel needs no repetition, because it locks the directory before it searches for a name.
+                Invalidation::Name(..) | Invalidation::DirectoryName(..) => Ok(()),
+                Invalidation::Listing(_) => invalidate_inode(&self.device, node, 0),
+                Invalidation::Attributes(_) => invalidate_inode(&self.device, node, ATTRIBUTES_ONLY),
+            };
+            match sent {
+                Ok(()) => {}
+                Err(Errno::ENOENT) => continue,
+                Err(error) => tracing::debug!(invalidation = %what, %error, "cannot invalidate the kernel's cache"),
+            }
+            is_known = true;
+        }
+        is_known
     }
 }
 
-fn expire(notifier: &Notifier, node: INodeNo, what: &Invalidation) -> io::Result<()> {
-    let Invalidation::Name(_, name) = what else {
-        return invalidate(notifier, node, what);
-    };
-    match notifier.expire_entry(node, OsStr::new(name)) {
-        // Before Linux 6.2. The name of a file would otherwise stay valid for minutes.
-        Err(error) if error.raw_os_error() == Some(ENOTSUP) => invalidate(notifier, node, what),
-        sent => sent,
-    }
+/// Sends the notification `code`, whose body consists of `fields`.
+fn notify(device: &OwnedFd, code: u32, fields: &[&[u8]]) -> nix::Result<()> {
+    let body = fields.concat();
+    let size = u32::try_from(HEADER_BYTES + body.len()).map_err(|_| Errno::E2BIG)?;
+    // The header has the size, the code and the request id 0.
+    let message: Vec<u8> = [size, code, 0, 0].into_iter().flat_map(u32::to_ne_bytes).chain(body).collect();
+    nix::unistd::write(device, &message).map(drop)
+}
+
+/// Invalidates the attributes of `node`, and its pages from the offset `from` on. Fails with ENOENT if it is unknown.
+fn invalidate_inode(device: &OwnedFd, node: INodeNo, from: i64) -> nix::Result<()> {
+    notify(device, NOTIFY_INODE, &[&node.0.to_ne_bytes(), &from.to_ne_bytes(), &TO_THE_END.to_ne_bytes()])
+}
+
+/// Invalidates the entry `name` in `parent`. Fails with ENOENT if it is unknown.
+fn invalidate_entry(device: &OwnedFd, parent: INodeNo, name: &str, flags: u32) -> nix::Result<()> {
+    let length = u32::try_from(name.len()).map_err(|_| Errno::ENAMETOOLONG)?;
+    let (parent, length, flags) = (parent.0.to_ne_bytes(), length.to_ne_bytes(), flags.to_ne_bytes());
+    notify(device, NOTIFY_ENTRY, &[&parent, &length, &flags, name.as_bytes(), b"\0"])
 }
 
 /// Makes the kernel drop the names of `node` that nothing uses.
 fn prune(device: &OwnedFd, node: INodeNo) -> nix::Result<()> {
-    // The header has the size, the code and the request id 0. The body has the count, padding and the inodes.
-    let words = [PRUNE_BYTES, NOTIFY_PRUNE, 0, 0, 1, 0, 0, 0];
-    let message: Vec<u8> = words.into_iter().flat_map(u32::to_ne_bytes).chain(node.0.to_ne_bytes()).collect();
-    nix::unistd::write(device, &message).map(drop)
+    // The body has the count, padding and the inodes.
+    notify(device, NOTIFY_PRUNE, &[&1_u32.to_ne_bytes(), &[0; 12], &node.0.to_ne_bytes()])
 }
 
 /// Makes the length of `inode` include `offset` without changing a page, which no notification offers. The kernel raises

@@ -14,9 +14,11 @@ mod record;
 mod sessions;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use cairn_proto::records::{ChangeTime, FileKind, Key, KeyEntry, StampedEntry};
+use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::pages::extends;
@@ -30,6 +32,9 @@ use record::InodeRecord;
 pub(crate) use readers::ReadSource;
 pub(crate) use record::{InodeFile, SwitchCause, VersionSwitch};
 
+/// The maximum number of remembered keys that a file has left.
+const LEFT_KEYS_LIMIT: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
+
 /// The inodes of a mount.
 pub(crate) struct InodeTable {
     limit: usize,
@@ -40,6 +45,8 @@ struct InodeRecords {
     by_inode: HashMap<Inode, InodeRecord>,
     /// The inode that each key last resolved to.
     by_key: BTreeMap<Key, Inode>,
+    /// The former keys of the files that a lookup has found under another. A reply in flight may still have them.
+    left_keys: LruCache<Key, Inode>,
     /// The additional inodes of each file, indexed by the file's home inode.
     extra_inodes: HashMap<Inode, Vec<Inode>>,
     /// The inodes whose file has lost its key.
@@ -54,6 +61,7 @@ impl InodeTable {
         let nodes = InodeRecords {
             by_inode: HashMap::new(),
             by_key: BTreeMap::new(),
+            left_keys: LruCache::new(LEFT_KEYS_LIMIT),
             extra_inodes: HashMap::new(),
             nameless: HashMap::new(),
             order: VecDeque::new(),
@@ -252,6 +260,17 @@ impl InodeTable {
         }
     }
 
+    /// Returns true if the kernel has not forgotten all lookups of `inode`.
+    pub(crate) fn is_counted(&self, inode: Inode) -> bool {
+        self.nodes.lock().is_counted(inode)
+    }
+
+    /// Returns true if [`InodeTable::is_counted`] holds for the inode that the kernel got last for `key`.
+    pub(crate) fn was_counted_under(&self, key: &Key) -> bool {
+        let nodes = self.nodes.lock();
+        nodes.by_key.get(key).or_else(|| nodes.left_keys.peek(key)).is_some_and(|inode| nodes.is_counted(*inode))
+    }
+
     /// Returns the inode that `key` last resolved to.
     pub(crate) fn inode_for_key(&self, key: &Key) -> Option<Inode> {
         self.nodes.lock().by_key.get(key).copied()
@@ -306,6 +325,10 @@ impl InodeRecords {
         Inode::mount_local(self.next_local_number)
     }
 
+    fn is_counted(&self, inode: Inode) -> bool {
+        self.by_inode.get(&inode).is_some_and(|record| record.lookups > 0)
+    }
+
     /// Returns the existing inodes that may show the file identified by `home`, in order of preference.
     fn candidates(&self, key: &Key, home: Inode) -> impl Iterator<Item = Inode> + use<> {
         let is_of_file = |inode: &Inode| self.by_inode.get(inode).is_some_and(|record| record.node.is_of(home));
@@ -352,6 +375,9 @@ impl InodeRecords {
             self.insert(inode, family, InodeFile::Committed { key: key.clone(), entry });
             inode
         });
+        if let Some(left) = self.record(inode).named.as_ref().filter(|named| *named != key).cloned() {
+            self.left_keys.put(left, inode);
+        }
         self.set_key(inode, key);
         let record = self.record(inode);
         record.lookups += 1;

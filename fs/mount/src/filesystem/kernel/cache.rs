@@ -249,6 +249,14 @@ impl KernelCache {
         }
     }
 
+    /// Invalidates the listing that the kernel has cached through a handle, if a name has changed since its open. The
+    /// kernel may have stored a page after the invalidation for that change. It has stored all when it finds the end.
+    pub(crate) fn drop_listing_if_outdated(&self, listing: ListingCachePolicy) {
+        if listing.caches && self.state.lock().generation != listing.generation {
+            self.invalidate_later(vec![Invalidation::Listing(listing.directory)]);
+        }
+    }
+
     /// Stores the keys of a listing after [`Self::listing_read`], if the kernel may keep it. Forgets all other listings
     /// if the memory does not suffice.
     pub(crate) fn keep_keys(&self, listing: ListingCachePolicy, keys: ListedKeys) {

@@ -324,6 +324,11 @@ impl DirectoryTable {
         self.shadowed.lock().contains(key)
     }
 
+    /// Returns true if the kernel has not forgotten all lookups of `inode`.
+    pub(crate) fn is_counted(&self, inode: Inode) -> bool {
+        self.records.lock().by_inode.get(&inode).is_some_and(|record| record.lookups > 0)
+    }
+
     /// Subtracts lookups that the kernel has forgotten.
     pub(crate) fn forget(&self, inode: Inode, lookups: u64) {
         let mut records = self.records.lock();

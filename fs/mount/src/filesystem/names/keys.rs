@@ -196,6 +196,21 @@ impl Namespace {
         self.checked_key(&format!("{}{}", self.directories.path(parent).ok()?, parsed.text)).ok()
     }
 
+    /// Returns the keys of the files that the kernel may have got as `name` in `parent`. Sends no request.
+    pub(crate) fn keys_with_name(&self, parent: Inode, name: &str) -> Vec<Key> {
+        if !self.is_tree {
+            let Ok(key) = Key::try_from(name) else { return Vec::new() };
+            return escaped_key(&key).into_iter().chain([key]).collect();
+        }
+        let Some((directory, parsed)) = self.directories.get(parent).ok().zip(tree_names::parse(name)) else {
+            return Vec::new();
+        };
+        match Key::try_from(format!("{}{}", directory.path, parsed.text)) {
+            Ok(start) if parsed.is_shortened => self.inodes.keys_below(&start),
+            key => key.into_iter().collect(),
+        }
+    }
+
     /// Returns the invalidation after which the kernel looks the file `key` up again, but keeps what is mounted on it.
     pub(crate) fn name_expiry(&self, key: &Key) -> Option<Invalidation> {
         self.entry_of_file(key).map(|(parent, name)| Invalidation::DirectoryName(parent, name))

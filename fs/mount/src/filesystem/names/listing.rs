@@ -338,6 +338,7 @@ impl DirectoryReader {
         if files.is_empty() {
             let read = ListingStats { entries: position.saturating_sub(DOT_ENTRIES), ..*stats };
             names.kernel.listing_read(self.listing, read);
+            names.kernel.drop_listing_if_outdated(self.listing);
             if let Some(keys) = listing.fetched.take() {
                 names.kernel.keep_keys(self.listing, keys);
             }

@@ -50,7 +50,11 @@ impl FileSystem {
             RefreshOutcome::Current => {
                 FileAttributes { is_watched: shown.is_committed && self.kernel.is_unchanged_since(stamp), ..shown }
             }
-            RefreshOutcome::Nameless => FileAttributes { has_name: false, is_committed: false, ..shown },
+            RefreshOutcome::Nameless => {
+                // The kernel overwrites an expiry if it stores the reply to an earlier lookup afterwards.
+                self.expire_name_of(inode);
+                FileAttributes { has_name: false, is_committed: false, ..shown }
+            }
             RefreshOutcome::LastCommit | RefreshOutcome::Overwritten => self.attributes_of_older_version(shown, caller),
         };
         let handle = handle.and_then(|handle| self.handles.get(handle).ok());
@@ -80,16 +84,20 @@ impl FileSystem {
     /// attributes of that version instead.
     fn attributes_of_older_version(&self, shown: FileAttributes, caller: u32) -> FileAttributes {
         let inode = shown.inode;
-        let key = self.inodes.key(inode);
-        if let Some(key) = key.as_ref().filter(|key| self.inodes.inode_for_key(key) == Some(inode)) {
-            // The reader was pinned after the watch had reported the new version.
-            self.names.expire_name(key);
-        }
-        match key.and_then(|key| self.files.session_of_file(inode, &key)) {
+        // The reader may have been pinned after the watch had reported the new version.
+        self.expire_name_of(inode);
+        match self.inodes.key(inode).and_then(|key| self.files.session_of_file(inode, &key)) {
             Some(session) if self.inodes.mark_for_foreign_writer(inode, caller) => {
                 FileAttributes { inode, ..session.file_attributes() }
             }
             _ => FileAttributes { is_committed: false, ..shown },
+        }
+    }
+
+    /// Makes the kernel look the name of `inode` up again, unless it has since got another inode for it.
+    fn expire_name_of(&self, inode: Inode) {
+        if let Some(key) = self.inodes.key(inode).filter(|key| self.inodes.inode_for_key(key) == Some(inode)) {
+            self.names.expire_name(&key);
         }
     }
 

@@ -181,6 +181,19 @@ impl FileSystem {
         }
     }
 
+    /// Returns true if the kernel has got a reply with the subject of `what`, and has not forgotten its inode.
+    pub(crate) fn has_counted_lookup(&self, what: &Invalidation) -> bool {
+        match what {
+            Invalidation::Name(parent, name) | Invalidation::DirectoryName(parent, name) => {
+                self.names.keys_with_name(*parent, name).iter().any(|key| self.inodes.was_counted_under(key))
+            }
+            Invalidation::Attributes(inode) | Invalidation::Listing(inode) if inode.is_directory() => {
+                self.names.directories.is_counted(*inode)
+            }
+            Invalidation::Attributes(inode) | Invalidation::Listing(inode) => self.inodes.is_counted(*inode),
+        }
+    }
+
     /// Decrements the lookup count of `inode` by `lookups`.
     pub(crate) fn forget(&self, inode: Inode, lookups: u64) {
         if inode.is_directory() {
