@@ -37,7 +37,7 @@ impl<K: Hash + Eq, V> WeightedLru<K, V> {
     }
 
     /// Returns a value, and makes it the most recently used.
-    pub(super) fn promote(&mut self, key: &K) -> Option<&mut V> {
+    pub fn promote(&mut self, key: &K) -> Option<&mut V> {
         self.entries.get_mut(key).map(|(value, _)| value)
     }
 

@@ -19,6 +19,7 @@ mod remote_changes;
 mod remove;
 mod rename;
 mod space;
+mod symlinks;
 mod uncommitted_files;
 mod unmount;
 mod unseen_directories;
@@ -44,6 +45,7 @@ use crate::filesystem::writing::SessionTable;
 use extended_attributes::UserAttributeCache;
 use held_inodes::ChangedInodes;
 use linked_files::LinkTable;
+use symlinks::Symlinks;
 
 pub use close::Drained;
 pub(crate) use extended_attributes::EXTENDED_ATTRIBUTES;
@@ -80,6 +82,7 @@ pub(crate) struct FileSystem {
     kernel: Arc<KernelCache>,
     recent: Arc<RecentLookups<dyn Blob>>,
     failed_lookups: FailedLookups,
+    symlinks: Symlinks,
     prefetcher: Arc<Prefetcher>,
     user_attribute_cache: UserAttributeCache,
     locks: Arc<Locks>,
@@ -134,6 +137,7 @@ impl FileSystem {
             is_draining: AtomicBool::new(false),
             recent,
             failed_lookups: FailedLookups::default(),
+            symlinks: Symlinks::default(),
             prefetcher,
             user_attribute_cache: UserAttributeCache::new(),
             sessions,

@@ -31,4 +31,4 @@ pub(crate) use permission::{READ, SEARCH, STICKY_BIT, User, WRITE};
 pub(crate) use process::{
     has_writable_descriptor, last_process, may_have_descriptor, parent_of, process_field, process_of, read_process_file,
 };
-pub(crate) use system_call::is_changing_name;
+pub(crate) use system_call::{is_changing_name, is_only_examining};

@@ -317,10 +317,10 @@ impl Filesystem for Adapter {
         self.runner.run(subject, operation, move |removed| reply_directory_change(removed, reply));
     }
 
-    fn readlink(&self, _: &Request, inode: INodeNo, reply: ReplyData) {
-        let files = self.files.clone();
-        let operation = async move { files.read_symlink(inode_of(inode)).await };
-        self.runner.run(Self::on_inode("readlink", inode), operation, move |target| match target {
+    fn readlink(&self, request: &Request, inode: INodeNo, reply: ReplyData) {
+        let (files, caller) = (self.files.clone(), request.pid());
+        let operation = async move { files.read_symlink(inode_of(inode), caller).await };
+        self.runner.run(Self::on_inode("readlink", inode).by(caller), operation, move |target| match target {
             Ok(target) => reply.data(&target),
             Err(error) => reply.error(errno(&error)),
         });

@@ -196,21 +196,6 @@ impl FileSystem {
         let commit = BlobCommit { sealed: Some(segment.seal(&commit).await?), ..commit };
         while_caller_waits(self.store.commit_blob(commit, file, None, anchoring)).await
     }
-
-    /// Returns the target of the symbolic link `inode`. It never changes, because a new link gets a new file number.
-    pub(crate) async fn read_symlink(&self, inode: Inode) -> Result<Bytes, FsError> {
-        let (key, entry) = match self.inodes.get(inode) {
-            Some(InodeFile::Committed { key, entry }) if entry.attributes.is_symlink() => (key, entry),
-            _ => return Err(FsError::InvalidArgument { why: "not a symbolic link" }),
-        };
-        let blob = match self.store.open(&key).await?.filter(|blob| blob.entry().file == entry.file) {
-            Some(blob) => blob,
-            // The kernel repeats a path walk only once after ESTALE, which is too little for a link that is replaced
-            // repeatedly.
-            None => self.store.open_former(entry).await?.ok_or(FsError::LookAgain)?,
-        };
-        Ok(blob.read(0, LINK_TARGET_LIMIT_BYTES).await?)
-    }
 }
 
 fn check_target(target: &[u8]) -> Result<(), FsError> {

@@ -14,7 +14,8 @@ const CONGESTION_REQUESTS: u16 = 96;
 
 /// The optional capabilities to request from the kernel. The writeback cache is omitted because it merges writes and
 /// hides their errors. Parallel direct I/O is omitted because the parts of a large append could arrive out of order.
-const CAPABILITIES: [InitFlags; 10] = [
+/// The cache of symbolic links is omitted because the mount must check each link that a path walk follows.
+const CAPABILITIES: [InitFlags; 9] = [
     InitFlags::FUSE_POSIX_LOCKS,
     InitFlags::FUSE_FLOCK_LOCKS,
     InitFlags::FUSE_ATOMIC_O_TRUNC,
@@ -23,7 +24,6 @@ const CAPABILITIES: [InitFlags; 10] = [
     InitFlags::FUSE_READDIRPLUS_AUTO,
     InitFlags::FUSE_PARALLEL_DIROPS,
     InitFlags::FUSE_MAX_PAGES,
-    InitFlags::FUSE_CACHE_SYMLINKS,
     InitFlags::FUSE_EXPLICIT_INVAL_DATA,
 ];
 
