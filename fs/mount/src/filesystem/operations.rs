@@ -10,6 +10,7 @@ mod held_inodes;
 mod linked_files;
 mod listing;
 mod locks;
+mod log_readers;
 mod lookup;
 mod open;
 mod open_in_place;

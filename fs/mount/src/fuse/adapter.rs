@@ -10,11 +10,11 @@ mod handshake;
 mod listing;
 mod locks;
 mod open_mode;
+mod reads;
 mod replies;
 
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::io::IoSlice;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -33,7 +33,6 @@ use tokio::sync::watch;
 use super::directory_nodes::{DirectoryNodes, Naming};
 use super::kernel_timeout::KernelTimeout;
 use super::last_requests::LastRequests;
-use super::metrics::READ_BYTES;
 use super::options::ShownAttributes;
 use super::relay::Connections;
 use super::request_runner::{RequestLabel, RequestRunner};
@@ -171,7 +170,9 @@ impl Filesystem for Adapter {
         let (files, nodes, shown, caller) = (self.files.clone(), self.nodes.clone(), self.shown, request.pid());
         let guard = (nodes.inode(inode) == Inode::ROOT).then(|| self.guard(request));
         let operation = async move {
-            let mut file = files.attributes_through(nodes.inode(inode), caller, handle.map(|it| it.0)).await?;
+            let handle = handle.map(|handle| handle.0);
+            files.commit_before_length(nodes.inode(inode), caller, handle).await;
+            let mut file = files.attributes_through(nodes.inode(inode), caller, handle).await?;
             if let Some(mut guard) = guard {
                 file = Box::pin(guard.root()).await?;
             }
@@ -413,7 +414,7 @@ impl Filesystem for Adapter {
 
     fn read(
         &self,
-        _request: &Request,
+        request: &Request,
         inode: INodeNo,
         handle: FileHandle,
         offset: u64,
@@ -422,21 +423,8 @@ impl Filesystem for Adapter {
         lock_owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let files = self.files.clone();
-        let operation = async move {
-            // The kernel names an owner only if the read bypasses the page cache.
-            match lock_owner {
-                Some(_) => files.read_directly(handle.0, offset, size as usize).await,
-                None => files.read_for_pages(handle.0, offset, size as usize).await,
-            }
-        };
-        self.runner.run(Self::on_inode("read", inode), operation, move |read| match read {
-            Ok(pieces) => {
-                READ_BYTES.inc_by(pieces.iter().map(|piece| piece.len() as u64).sum());
-                reply.data_vectored(&pieces.iter().map(|piece| IoSlice::new(piece)).collect::<Vec<_>>());
-            }
-            Err(error) => reply.error(errno(&error)),
-        });
+        // The kernel names an owner only if the read bypasses the page cache.
+        self.read_bytes((inode, handle), lock_owner.map(|_| request.pid()), (offset, size), reply);
     }
 
     fn write(

@@ -43,6 +43,10 @@ struct ReaderState {
     has_read_appends: bool,
     /// Whether the handle holds a lock but could not be moved to the current version, or has lost its version.
     is_stale: bool,
+    /// The end of the uncommitted appends that the handle has read.
+    provisional_end: u64,
+    /// Whether those bytes have moved, so that the handle's offset has lost its meaning.
+    has_lost_position: bool,
     /// Whether `fstat` by the opening thread reports the kernel inode instead of the file's number.
     is_renumbered: bool,
     /// Whether its process has locked through another handle, so that it must see this mount's overwrites.
@@ -99,6 +103,8 @@ impl Reader {
                 first_end: None,
                 has_read_appends: false,
                 is_stale: false,
+                provisional_end: 0,
+                has_lost_position: false,
                 is_renumbered: false,
                 is_of_lock_holder: false,
             }),
@@ -199,11 +205,27 @@ impl Reader {
 
     /// Releases the handle's own blob, so that the masters can collect an overwritten version.
     pub(super) fn release_blob(&self) {
-        self.state.lock().blob = None;
+        let mut state = self.state.lock();
+        (state.blob, state.provisional_end) = (None, 0);
     }
 
     pub(crate) fn is_stale(&self) -> bool {
-        self.state.lock().is_stale
+        let state = self.state.lock();
+        state.is_stale || state.has_lost_position
+    }
+
+    pub(super) fn record_provisional_read(&self, end: u64) {
+        let mut state = self.state.lock();
+        state.provisional_end = state.provisional_end.max(end);
+    }
+
+    /// Records that the uncommitted bytes from the offset `from` on have moved. Returns true if the handle has read some,
+    /// and is therefore stale from now on.
+    pub(super) fn record_move(&self, from: u64) -> bool {
+        let mut state = self.state.lock();
+        let has_read_them = std::mem::take(&mut state.provisional_end) > from;
+        state.has_lost_position |= has_read_them;
+        has_read_them
     }
 
     pub(crate) fn set_stale(&self, is_stale: bool) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::OpenFiles;
+use super::shared_logs::provisional_from;
 use crate::filesystem::inodes::{InodeFile, ReadSource, Reader, SwitchCause, VersionSwitch};
 use crate::filesystem::posix::{FsError, Inode};
 use crate::filesystem::store::Blob;
@@ -30,7 +31,8 @@ impl OpenFiles {
                 ReadSource::Blob(blob) => return Ok(blob.read_pieces(offset, length).await?),
                 // The other futures are large, and every read of a blob would copy them.
                 ReadSource::Session(session) => {
-                    if let Some(bytes) = Box::pin(self.read_shown_session(inode, &session, offset, length)).await? {
+                    let reading = self.read_shown_session((inode, reader), &session, offset, length);
+                    if let Some(bytes) = Box::pin(reading).await? {
                         return Ok(vec![bytes]);
                     }
                 }
@@ -42,10 +44,12 @@ impl OpenFiles {
     }
 
     /// Reads the byte at `offset` for the mount itself, so that it does not count as a random read of a handle.
+    /// Returns `None` for a byte that may move.
     pub(super) async fn peek_inode(&self, inode: Inode, offset: u64) -> Result<Option<u8>, FsError> {
         let reader = Reader::following(None, 0);
         let pieces = match self.inodes.read_source(inode, &reader, offset + 1) {
             ReadSource::Blob(blob) => vec![blob.peek(offset, 1).await?],
+            ReadSource::Session(session) if provisional_from(&session).is_some() => return Ok(None),
             _ => self.read_inode(inode, &reader, offset, 1).await?,
         };
         Ok(pieces.concat().first().copied())
@@ -54,17 +58,21 @@ impl OpenFiles {
     /// Reads from `session`. Returns `None` if the read must be retried because `inode` no longer shows the session.
     async fn read_shown_session(
         &self,
-        inode: Inode,
+        (inode, reader): (Inode, &Reader),
         session: &Arc<WriteSession>,
         offset: u64,
         length: usize,
     ) -> Result<Option<Bytes>, FsError> {
-        let mut state = session.lock().await;
+        let mut state = self.lock_for_read(session, offset.saturating_add(length as u64)).await;
         let is_shown = || self.inodes.shows(inode, session);
-        if !is_shown() || state.check().is_err() {
+        if !is_shown() || state.check().is_err() || reader.is_stale() {
             return Ok(None);
         }
         let read = state.read(offset, length).await;
+        let end = read.as_ref().ok().filter(|bytes| !bytes.is_empty()).map_or(0, |bytes| offset + bytes.len() as u64);
+        if let Some(from) = provisional_from(session).filter(|from| *from < end && state.has_uncommitted_data()) {
+            self.inodes.record_provisional_read(inode, reader, from..end);
+        }
         let is_still_shown = is_shown();
         drop(state);
         self.budget.notify_idle();

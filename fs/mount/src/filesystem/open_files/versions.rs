@@ -1,6 +1,6 @@
 //! Moves inodes to new versions of their files, and drops the pages that this makes stale.
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use cairn_proto::records::{Key, StampedEntry};
 
@@ -9,8 +9,6 @@ use super::handles::Writer;
 use crate::filesystem::inodes::{InodeFile, Reader, SwitchCause, VersionSwitch};
 use crate::filesystem::posix::{FsError, Inode};
 use crate::filesystem::writing::{SessionGuard, WriteSession};
-
-static MOVED_APPENDS_WARNING: Once = Once::new();
 
 /// The version that an inode shows after [`OpenFiles::refresh`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,14 +141,12 @@ impl OpenFiles {
     ) -> Vec<Inode> {
         let Some(change) = state.take_change() else { return Vec::new() };
         let has_moved_appends = !change.overwrites && change.from < change.size_before;
-        if has_moved_appends && self.inodes.readers_of(session).0 {
-            MOVED_APPENDS_WARNING.call_once(|| {
-                tracing::warn!(
-                    key = %session.key(),
-                    "another client's appends were stored before uncommitted ones of this mount, so a program that \
-                     follows such a file here may miss or repeat bytes; the file is complete, so read it again"
-                );
-            });
+        if has_moved_appends && self.inodes.fail_readers_of_moved_bytes(session, change.from) {
+            tracing::warn!(
+                key = %session.key(),
+                "another client's appends were stored before uncommitted ones that a program has read here; its \
+                 further reads fail, because they would miss and repeat bytes; open the file again"
+            );
         }
         let (is_separated, outdated) = self.inodes.apply_change(session, change, cached);
         if is_separated {
@@ -173,16 +169,22 @@ impl OpenFiles {
     }
 
     pub(crate) async fn unlock_after_commit(&self, session: &Arc<WriteSession>, mut state: SessionGuard<'_>) {
-        let outdated = self.publish(session, &mut state, None);
-        // Pinned readers must keep the appended bytes even if the key is later replaced or deleted.
-        if let (_, true) = self.inodes.readers_of(session) {
-            self.pin_commit_for_readers(session, &mut state).await;
-        }
+        let outdated = self.publish_commit(session, &mut state).await;
         drop(state);
         self.budget.notify_idle();
         for inode in outdated {
             self.drop_stale_pages_in_use(inode).await;
         }
+    }
+
+    /// Works like [`Self::publish`] after a commit.
+    pub(super) async fn publish_commit(&self, session: &Arc<WriteSession>, state: &mut SessionGuard<'_>) -> Vec<Inode> {
+        let outdated = self.publish(session, state, None);
+        // Pinned readers must keep the appended bytes even if the key is later replaced or deleted.
+        if let (_, true) = self.inodes.readers_of(session) {
+            self.pin_commit_for_readers(session, state).await;
+        }
+        outdated
     }
 
     /// Opens the last commit for the readers of `session`. If that fails, the readers keep their current blob.

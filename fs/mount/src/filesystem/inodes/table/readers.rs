@@ -1,6 +1,7 @@
 //! Read-only handles in the inode table.
 
 use std::cmp::Reverse;
+use std::ops::Range;
 use std::sync::Arc;
 
 use cairn_proto::records::Key;
@@ -186,6 +187,26 @@ impl InodeTable {
             let size_bytes = record.size_bytes();
             record.pages.mark_stale(0, size_bytes);
         }
+    }
+
+    /// Records that `reader` has got uncommitted appends, whose offsets may still change.
+    pub(crate) fn record_provisional_read(&self, inode: Inode, reader: &Reader, range: Range<u64>) {
+        reader.record_provisional_read(range.end);
+        if let Some(record) = self.nodes.lock().by_inode.get_mut(&inode) {
+            // Each other reader must send a request of its own for them.
+            let size_bytes = record.size_bytes();
+            record.pages.mark_stale(range.start, size_bytes);
+        }
+    }
+
+    /// Fails the readers that have got the bytes of `session` which have moved from the offset `from` on. Returns true if
+    /// there is one.
+    pub(crate) fn fail_readers_of_moved_bytes(&self, session: &WriteSession, from: u64) -> bool {
+        let nodes = self.nodes.lock();
+        let records = nodes.family(session.inode()).into_iter().map(|inode| &nodes.by_inode[&inode]);
+        let readers =
+            records.filter(|record| record.node.is_session(session)).flat_map(|record| record.pages.readers());
+        readers.filter(|reader| reader.record_move(from)).count() > 0
     }
 
     pub(crate) fn mark_locked(&self, inode: Inode) {
