@@ -46,7 +46,8 @@ impl FileSystem {
                 Err(FsError::Replaced { key: self.inodes.key(*inode).ok_or(FsError::LookAgain)?.to_string() })
             }
             Handle::Writer(writer) => {
-                let mut state = writer.session.lock().await;
+                let end = offset.saturating_add(length as u64);
+                let mut state = Box::pin(self.files.lock_for_read(&writer.session, end)).await;
                 self.claim_pages(writer, &state)?;
                 let read = Box::pin(state.read(offset, length)).await;
                 drop(state);
@@ -93,7 +94,8 @@ impl FileSystem {
                 Ok(pieces)
             }
             Handle::Writer(writer) => {
-                let read = Box::pin(writer.session.lock().await.read(offset, length)).await;
+                let locking = self.files.lock_for_read(&writer.session, offset.saturating_add(length as u64));
+                let read = Box::pin(Box::pin(locking).await.read(offset, length)).await;
                 self.files.budget.notify_idle();
                 Ok(vec![read?])
             }
