@@ -16,7 +16,7 @@ WORKSPACE := --workspace --locked
 DIST := --profile dist $(WORKSPACE) --features cairn-fs/jemalloc
 PROGRAMS := $(CARGO_TARGET_DIR)/dist
 PREFIX ?= /usr/local
-PREVIOUS_RELEASE := f0b698c8
+PREVIOUS_RELEASE := 496ca946
 OTHER_PROGRAM := $(if $(CAIRN),CAIRN_PROGRAM=$(abspath $(CAIRN)))
 
 # The processors that `build`, `install`, `dist`, `deb` and `image` are for: amd64, arm64 or both. Only the command

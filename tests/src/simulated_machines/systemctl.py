@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Starts and stops the package's units as systemd would: `systemctl VERB [--now] UNIT...`.
 
-Honours ExecStart, User, UMask, StateDirectory, the start limit and Restart=on-failure. Keeps its files in /var/lib.
+Honours ExecStart, Environment, User, UMask, StateDirectory, the start limit and Restart=on-failure. Keeps its files in
+/var/lib.
 """
 
 import configparser
@@ -23,6 +24,7 @@ READY_SECONDS = 60
 DEFAULTS = {
     "StartLimitIntervalSec": "10s",
     "StartLimitBurst": "5",
+    "Environment": "",
     "User": "root",
     "UMask": "0022",
     "StateDirectoryMode": "0755",
@@ -75,13 +77,14 @@ def spawn(unit, settings, notify):
     user = pwd.getpwnam(settings["User"])
     if "StateDirectory" in settings:
         prepare_state_directory(settings, user)
+    variables = dict(variable.split("=", 1) for variable in settings["Environment"].split())
     with file_of(unit, "log").open("ab") as log:
         return subprocess.Popen(
             settings["ExecStart"].replace("/usr/bin/", "/usr/local/sbin/").split(),
             stdout=log,
             stderr=log,
             cwd="/",
-            env={"NOTIFY_SOCKET": notify, "CAIRN_MACHINE": socket.gethostname()},
+            env={"NOTIFY_SOCKET": notify, "CAIRN_MACHINE": socket.gethostname(), **variables},
             user=user.pw_uid,
             group=user.pw_gid,
             extra_groups=[],

@@ -55,7 +55,8 @@ fn format_2_master_backup_verifies_and_restores() {
 /// Replaces the masters by one that is restored from a sample backup. Returns the output of `cairn master verify`.
 pub(super) fn restore_masters(cluster: &DevCluster, sample: &str) -> Value {
     let backup = cluster.scratch_dir("backup").join("masters");
-    fs::write(&backup, run(Command::new("xz").arg("-dc").arg(file(sample, "backup.xz"))).stdout).unwrap();
+    let (compressor, compressed) = compressed_file(sample, "backup");
+    fs::write(&backup, run(Command::new(compressor).arg("-dc").arg(compressed)).stdout).unwrap();
     let backup = backup.to_str().unwrap();
     let verified: Value = cluster.run(&["master", "verify", backup, "--json"]).expect_success().json();
 
@@ -72,7 +73,7 @@ pub(super) fn restore_masters(cluster: &DevCluster, sample: &str) -> Value {
 /// Starts an archived cluster. Its masters have fixed ports, so the caller must be in a private network.
 pub(super) fn start_sample(sample: &str, options: ClusterOptions) -> DevCluster {
     let dir = tempfile::tempdir_in(clusters_directory()).unwrap().keep();
-    run(Command::new("tar").arg("-xJf").arg(file(sample, "tar.xz")).arg("-C").arg(&dir));
+    unpack(sample, &dir);
     // A gateway with the default expiry would delete the sample's open upload.
     let config = dir.join("cairn.toml");
     fs::write(&config, fs::read_to_string(&config).unwrap().replace("s3 = true", "s3 = false")).unwrap();
@@ -186,6 +187,16 @@ fn assert_matches_sample(mount: &Path, sample: &str, format: u32) {
 
 pub(super) fn run(command: &mut Command) -> CommandOutput {
     CommandOutput::run(command, BULK_DEADLINE).expect_success()
+}
+
+pub(super) fn unpack(sample: &str, directory: &Path) {
+    run(Command::new("tar").arg("-xf").arg(compressed_file(sample, "tar").1).arg("-C").arg(directory));
+}
+
+/// Returns the program that has compressed a file of `sample`, and the file's path.
+fn compressed_file(sample: &str, extension: &str) -> (&'static str, PathBuf) {
+    let newer = file(sample, &format!("{extension}.zst"));
+    if newer.exists() { ("zstd", newer) } else { ("xz", file(sample, &format!("{extension}.xz"))) }
 }
 
 fn file(sample: &str, extension: &str) -> PathBuf {

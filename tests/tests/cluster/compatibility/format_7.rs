@@ -1,17 +1,10 @@
-//! Goal: all samples in `formats/7` are fully readable, and a cluster can return to their release.
+//! Goal: all samples in `formats/7` are fully readable, and their buckets keep their settings.
 
 mod queues_sample;
 
 use super::samples::Samples;
 
 const SAMPLES: Samples = Samples(7);
-
-/// After the first use of a higher format, the daemons of 0.7.0 would refuse to start.
-#[test]
-fn no_format_is_higher_than_in_0_7_0() {
-    use cairn_master::store::{RECORD_FORMAT, STATE_FORMAT};
-    assert_eq!((STATE_FORMAT, RECORD_FORMAT, cairn_node::FORMAT_VERSION), (11, 1, 2));
-}
 
 #[test]
 fn stopped_cluster_is_readable() {

@@ -12,7 +12,7 @@ use cairn_tests::status::ListedKey;
 use cairn_tests::{COMMAND_DEADLINE, ClusterOptions, DevCluster, Mount, fuse, wait};
 use serde_json::Value;
 
-use super::earlier_formats::{restore_masters, run, start_sample};
+use super::earlier_formats::{restore_masters, run, start_sample, unpack};
 use crate::s3::extra_gateway::ExtraGateway;
 
 pub(super) const ALL_COLUMNS: &str = "11";
@@ -101,7 +101,7 @@ impl Samples {
     }
 
     pub(super) fn unpack(self, name: &str, directory: &Path) {
-        run(Command::new("tar").arg("-xJf").arg(self.path(name) + ".tar.xz").arg("-C").arg(directory));
+        unpack(&self.path(name), directory);
     }
 
     pub(super) fn recorded(self, name: &str) -> String {

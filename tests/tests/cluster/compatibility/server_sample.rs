@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use super::bucket_samples::imported_access_key;
 use super::samples::{ALL_COLUMNS, Samples, as_root_with_mounts};
 
-const PREVIOUS_RELEASE: Samples = Samples(7);
+const PREVIOUS_RELEASE: Samples = Samples(8);
 const MASTER: &str = "127.0.0.1:7001";
 const GATEWAY: &str = "127.0.0.1:9000";
 const GATEWAY_HTTP: &str = "127.0.0.1:7092";
