@@ -25,24 +25,6 @@ for number, order in enumerate([(APPEND, os.O_RDONLY), (os.O_RDONLY, APPEND), (U
 }
 
 #[test]
-fn s67_mount_warns_when_appends_move_under_a_reader() {
-    let Some(mounts) = TwoMounts::start() else { return };
-    mounts.run(
-        r#"
-put("log", b"first\n")
-service = os.open("log", os.O_WRONLY | os.O_APPEND)
-os.write(service, b"local\n")
-follower = os.open("log", os.O_RDONLY)
-assert os.read(follower, 99) == b"first\nlocal\n"
-write(f"{there}/log", b"remote\n", "ab")
-os.fsync(service)
-assert read("log") == b"first\nremote\nlocal\n"
-until(lambda: b"may miss or repeat bytes" in read(f"/proc/{here_pid}/fd/2"))
-"#,
-    );
-}
-
-#[test]
 fn s09_sendfile_reaches_the_length_of_the_last_close() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

@@ -23,11 +23,11 @@ for name, old, own in [
     if not own:
         until(lambda: os.stat(name).st_size == len(old) + 4)
     assert read(name) == old + b"one\n" + own, name
-    assert stored(name) == old + b"one\n", name
+    assert stored(name) == old + b"one\n" + own, name
     write(f"{there}/{name}", b"two\n", "ab")
     shell(f"gzip -k {name}")
     os.close(writer)
-    assert gzip.decompress(read(name + ".gz")) == old + b"one\ntwo\n" + own == stored(name), name
+    assert gzip.decompress(read(name + ".gz")) == old + b"one\n" + own + b"two\n" == stored(name), name
 "#,
     );
 }

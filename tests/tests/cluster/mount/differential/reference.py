@@ -68,6 +68,9 @@ class File:
             self.committed_length = self.length()
             self.outdate(OTHER[mount])
 
+    def has_appends_of(self, mount: str) -> bool:
+        return mount in self.uncommitted and not self.uncommitted[mount].overwrites
+
     def outdate(self, mount):
         if mount in self.uncommitted:
             self.uncommitted[mount].is_behind = True
@@ -170,6 +173,9 @@ class Reference:
             step = step._replace(mount=handle.mount, how=handle.how, path=handle.file.path())
         for file, use in self._uses(step):
             self._sync_before(step.mount, file, use)
+            # D2: only a read of the appended bytes commits them, and other steps may or may not read those.
+            if use == "read" and step.verb != "show" and file.has_appends_of(step.mount):
+                self.apply(Step(step.mount, "sync", file.path()))
         if step.verb in ("echo", "feed") and not handle.may_write():
             return
         if (step.verb == "peek" and not handle.follows()) or (step.verb in WATCHING and not self._file(step.path)):
@@ -354,6 +360,8 @@ class Reference:
                 file.uncommitted[mount].sets_mode = True
         elif verb in ("sync", "move", "truncate", "fill"):
             file.commit(mount, has_written=verb in ("truncate", "fill"))
+        elif verb == "show" and file.has_appends_of(mount) and file.length() > file.committed_length:
+            file.commit(mount)
         elif verb not in ("show", "lock") and step.how != "<":
             if file.length() or not is_open or mount not in file.uncommitted:
                 file.commit(mount, has_written=verb in ("write", "echo", "copy") or (verb, step.how) == ("empty", ">"))
