@@ -18,6 +18,7 @@ mod readers;
 mod saves;
 mod sessions;
 mod short_forms;
+mod symlinks;
 mod timeouts;
 mod tree;
 mod tree_kernel;

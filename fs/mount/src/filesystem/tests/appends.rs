@@ -84,6 +84,24 @@ async fn s28_rename_does_not_commit_pending_truncating_open() {
     assert_eq!(here.cat("rotated").await.unwrap(), b"old");
 }
 
+#[tokio::test]
+async fn s67_only_a_read_of_uncommitted_appends_commits_them() {
+    let here = Kernel::new();
+    here.store.put("log", b"old");
+    let (appender, reader) = (here.open("log", APPEND).await.unwrap(), here.open("log", READ).await.unwrap());
+    here.write(appender, 0, b", ours").await.unwrap();
+    assert_eq!(here.files.read(reader, 0, 3).await.unwrap(), "old");
+    assert_eq!(here.stat("log").await.unwrap().size_bytes, 9);
+    assert_eq!(here.committed_data("log").unwrap(), b"old");
+
+    let there = here.other_mount();
+    let other = there.open("log", APPEND).await.unwrap();
+    there.write(other, 0, b", theirs").await.unwrap();
+    there.close(other).await.unwrap();
+    assert_eq!(here.files.read(reader, 3, 99).await.unwrap(), ", theirs, ours");
+    assert_eq!(here.committed_data("log").unwrap(), b"old, theirs, ours");
+}
+
 proptest! {
     /// Each step consists of a mount, a number of bytes to append, and whether to commit afterwards.
     #[test]
