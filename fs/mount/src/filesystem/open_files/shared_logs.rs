@@ -3,6 +3,7 @@
 //! Uncommitted appends have *provisional* offsets: they move if another client commits its own appends first. A reader
 //! that had passed them would then miss the other client's bytes, and get this mount's again.
 
+use std::fmt::Display;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::filesystem::writing::{SaveTerms, SessionGuard, SessionState, WriteSes
 
 /// The time after which a reader stops waiting for the cluster. The watch detects an outage within the same time.
 pub(crate) const READER_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time for which readers do not ask again after a timeout, or after the terms have ruled a commit out.
+/// The time for which readers do not ask again after a failure, or after the terms have ruled a commit out.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The pause after a commit, as a multiple of its duration. A reader that follows a busy writer would otherwise cause a
 /// commit for each write.
@@ -41,7 +42,7 @@ enum Outcome {
         at: Instant,
         was_shared: bool,
     },
-    TimedOut {
+    Failed {
         at: Instant,
     },
 }
@@ -114,7 +115,7 @@ impl OpenFiles {
     pub(crate) fn may_try_commit(&self, session: &WriteSession) -> bool {
         self.store.outage_since().is_none()
             && match self.reader_commits.last(session) {
-                Some(Outcome::TimedOut { at }) => at.elapsed() >= RETRY_DELAY,
+                Some(Outcome::Failed { at }) => at.elapsed() >= RETRY_DELAY,
                 Some(Outcome::RuledOut { at, was_shared }) => {
                     at.elapsed() >= RETRY_DELAY || (!was_shared && self.is_shared(session))
                 }
@@ -146,10 +147,15 @@ impl OpenFiles {
         };
         match timeout(READER_TIMEOUT, Box::pin(preparing)).await {
             Ok(Ok(terms)) => return terms,
-            Ok(Err(error)) => tracing::debug!(key = %session.key(), %error, "cannot commit appends for their reader"),
-            Err(_) => self.reader_commits.record(session, Outcome::TimedOut { at: Instant::now() }),
+            Ok(Err(error)) => self.record_failed_commit(session, &error),
+            Err(elapsed) => self.record_failed_commit(session, &elapsed),
         }
         None
+    }
+
+    fn record_failed_commit(&self, session: &WriteSession, error: &dyn Display) {
+        tracing::debug!(key = %session.key(), %error, "cannot commit appends for their reader");
+        self.reader_commits.record(session, Outcome::Failed { at: Instant::now() });
     }
 
     async fn commit_for_reader(&self, session: &Arc<WriteSession>, state: &mut SessionGuard<'_>) {
@@ -164,7 +170,7 @@ impl OpenFiles {
                 self.reader_commits.record(session, Outcome::Committed { pause_end, writer });
             }
             Err(error) if state.check().is_err() => self.record_lost_file(session.key(), error),
-            Err(error) => tracing::debug!(key = %session.key(), %error, "cannot commit appends for their reader"),
+            Err(error) => self.record_failed_commit(session, &error),
         }
     }
 }
