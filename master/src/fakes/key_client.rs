@@ -132,7 +132,7 @@ impl KeyClient {
         self.world.leader.context.clock.round(Vec::new()).await.unwrap();
         self.world.poll_nodes().await;
         let (mut upkeep, mut collection) = self.jobs.take().unwrap();
-        upkeep.round().await.unwrap();
+        Box::pin(upkeep.round()).await.unwrap();
         self.world.leader.quotas.count().await.unwrap();
         self.world.heartbeat(self.session).unwrap();
         collection.round().await.unwrap();

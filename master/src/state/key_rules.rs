@@ -12,6 +12,7 @@ use crate::store::StoreSession;
 
 /// The rules for changes of keys. An absent record has the default values.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
+#[allow(clippy::struct_excessive_bools, reason = "the fields of a stored record")]
 pub(crate) struct KeyRules {
     /// Whether former versions are recorded, because the setting `history` is on or a snapshot exists.
     #[prost(bool, tag = "1")]

@@ -254,6 +254,7 @@ impl Metadata for Service {
         state.sessions.push(session);
         Ok(Response::new(wire::OpenSessionResponse {
             limits: None,
+            previous_timed_out: false,
             allows_pages: true,
             serves_history: true,
             has_quotas: false,

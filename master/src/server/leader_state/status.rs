@@ -73,6 +73,12 @@ impl LeaderState {
         move |id| sessions.table().is_silent(id, now)
     }
 
+    /// Returns the number of unfinished versions whose writers are gone, and the first of them.
+    async fn abandoned(&self) -> Result<(u64, Vec<wire::AbandonedVersion>), Failure> {
+        let is_silent = self.silence();
+        self.context.ledger.scan(0, move |state| Ok(abandoned_versions(state, is_silent)?)).await
+    }
+
     /// Returns the cluster status. The caller fills in the expected number of masters.
     pub(crate) async fn status_for(
         &self,
@@ -91,12 +97,8 @@ impl LeaderState {
         let (counting, counts_age_s, space) = (figures.counting(), figures.age_s(), figures.space.unwrap_or_default());
         let (totals, redundancy) = (figures.totals.unwrap_or_default(), figures.redundancy.unwrap_or_default());
         let queues = if is_brief { Vec::new() } else { self.queues.status().await? };
-        let (abandoned_version_count, abandoned_versions) = if is_brief {
-            (0, Vec::new())
-        } else {
-            let is_silent = self.silence();
-            self.context.ledger.scan(0, move |state| Ok(abandoned_versions(state, is_silent)?)).await?
-        };
+        let (abandoned_version_count, abandoned_versions) =
+            if is_brief { (0, Vec::new()) } else { self.abandoned().await? };
         let view = self.context.ledger.view()?;
         let state = State(view.as_ref());
         let cluster = state.cluster_settings()?;

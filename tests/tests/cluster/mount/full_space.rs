@@ -45,7 +45,7 @@ fn check_programs(limit: Limit) {
     match limit {
         Limit::Quota => drop(cluster.run(&["quota", "set", "s3://limited/", "--bytes", "12MiB"]).expect_success()),
         Limit::Pool => {
-            drop(cluster.run(&["placement", "set", "s3://limited/", "--pool", "small", "--only"]).expect_success())
+            cluster.run(&["placement", "set", "s3://limited/", "--pool", "small", "--only"]).expect_success();
         }
         Limit::Cluster => {}
     }

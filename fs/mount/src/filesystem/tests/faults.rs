@@ -87,7 +87,7 @@ async fn s21_lack_of_space_at_any_step_fails_one_call_and_loses_nothing() {
             }
             match random.random_range(0..5) {
                 0 if kernel.files.sync(handle).await.is_ok() => {
-                    assert_eq!(kernel.committed_data("f").unwrap(), expected)
+                    assert_eq!(kernel.committed_data("f").unwrap(), expected);
                 }
                 0 => {}
                 1 => kernel.files.save_open_files().await,
