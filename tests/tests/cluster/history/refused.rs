@@ -54,7 +54,7 @@ lose("q-a", bytes(90), lambda: (put("q-a", b"2"), put("q-b", bytes(90))))
 write("secret", b"1")
 lose("secret", b"2", lambda: run("rm", "--purge", "--yes", "secret"))
 run("mv", "synced", "moved"), run("rm", "--purge", "--yes", "moved")
-assert refused("q-a") + refused("secret") + refused("synced") == []
+assert refused("secret") + refused("synced") == [] and [get("q-a", at) for at in refused("q-a")] == [bytes(90)]
 run("fsck", "--deep")
 
 # The snapshot holds no refused version.

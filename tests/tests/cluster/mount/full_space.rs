@@ -64,12 +64,12 @@ fn s21_databases_outlast_a_full_quota() {
 }
 
 #[test]
+#[ignore = "extends s21_databases_outlast_a_full_pool"]
 fn s21_databases_outlast_a_full_cluster() {
     check_programs(Limit::Cluster);
 }
 
 #[test]
-#[ignore = "extends s21_databases_outlast_a_full_cluster"]
 fn s21_databases_outlast_a_full_pool() {
     check_programs(Limit::Pool);
 }

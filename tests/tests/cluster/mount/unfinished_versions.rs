@@ -72,7 +72,7 @@ assert "--yes" in run("revert", "out", "--at", left["out"]["at"], code=2)
 follow(left["out"]["restore"] + " --yes")
 assert (stored("out"), stored("new file")) == (data, b"new") and os.stat("out").st_mode & 0o777 == 0o600
 
-run("rm", "s3://private/")
+run("settings", "set", "--history", "1d"), run("rm", "s3://private/")
 follow(left["private/wanted"]["restore"])
 until(lambda: os.path.exists("private%2Fwanted"))
 assert os.stat("private%2Fwanted").st_mode & 0o777 == 0o600

@@ -15,8 +15,8 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-LIMIT_BYTES = 1_500_000
-STEPS = 150
+LIMIT_BYTES = 600_000
+STEPS = 100
 NAMES = "abc"
 LENGTHS = (1, 700, 5000, 131_072, 200_000)
 

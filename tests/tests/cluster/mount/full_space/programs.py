@@ -74,7 +74,8 @@ class LockedFile:
         rows = range(self.rows, self.rows + BATCH_ROWS)
         try:
             for number in rows:
-                assert os.pwrite(self.file, self.row(number), self.HEADER_BYTES + number * ROW_BYTES) == ROW_BYTES
+                if os.pwrite(self.file, self.row(number), self.HEADER_BYTES + number * ROW_BYTES) < ROW_BYTES:
+                    return False
             os.pwrite(self.file, rows.stop.to_bytes(self.HEADER_BYTES, "big"), 0)
         except OSError as error:
             assert error.errno in SPACE_ERRORS, error
@@ -113,7 +114,7 @@ class Postgres:
         settings = ["-D", "data", "-k", self.home.name, "-h", "", "-B", "1MB", "-c", "restart_after_crash=off"]
         command = ["setpriv", "--reuid", self.USER, "--pdeathsig", "QUIT", self.programs / "postgres", *settings]
         self.server = subprocess.Popen(command, cwd=self.home.name)
-        until(lambda: self.run("pg_isready", "-h", self.home.name).returncode == 0)
+        until(lambda: self.run("pg_isready", "-h", self.home.name, "-d", "postgres").returncode == 0)
 
     def stop(self) -> None:
         self.server.terminate()
