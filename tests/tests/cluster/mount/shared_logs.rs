@@ -92,7 +92,8 @@ finally:
 #[test]
 fn s67_s104_reader_adds_object_versions_only_to_a_shared_log() {
     run(r#"
-run("versioning", "s3://bucket", "--enable")
+# An append would replace a version that is not locked.
+run("versioning", "s3://bucket", "--lock", "--governance", "1d", "--yes")
 with mounted("--prefix", "bucket/") as near, mounted("--prefix", "bucket/") as far:
     write(f"{near}/log", b"first\n")
     service, reader = os.open(f"{near}/log", APPEND), os.open(f"{near}/log", os.O_RDONLY)
