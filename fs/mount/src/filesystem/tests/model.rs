@@ -112,7 +112,12 @@ impl Run {
             Step::Copy => self.copy(index).await,
             Step::SetMode { mode } => self.set_mode(index, mode).await,
             Step::Crash { polls } => return self.crash(index, polls).await,
-            Step::Check => {}
+            Step::Check => {
+                for (name, file) in NAMES.iter().zip(&mut self.files).filter(|(_, file)| file.has_only_new_appends()) {
+                    prop_assert_eq!(self.kernel.cat(name).await.ok() == file.here, true, "appends to {}", name);
+                    file.mark_committed();
+                }
+            }
         }
         if self.defers && !matches!(step, Step::Check) {
             // Checking would flush the deferred changes.
@@ -138,7 +143,7 @@ impl Run {
             Some(_) => {}
             none => {
                 *none = Some(Vec::new());
-                (file.mode, file.is_rewritten) = (NEW_MODE, true);
+                (file.mode, file.is_rewritten) = (NEW_MODE, mode.truncates);
             }
         }
     }
@@ -226,7 +231,7 @@ impl Run {
         self.kernel.change(NAMES[index], change).await.unwrap();
         file.mode = mode;
         file.commits_if_empty = true;
-        if !file.is_rewritten {
+        if !file.is_rewritten && file.committed_data.is_some() {
             file.stored_mode = mode;
         }
     }
@@ -272,6 +277,9 @@ impl Run {
         let source = self.kernel.open(NAMES[index], READ).await.unwrap();
         self.kernel.copy(source, handle).await.unwrap();
         self.kernel.close(source).await.unwrap();
+        if self.files[index].has_only_new_appends() {
+            self.files[index].mark_committed();
+        }
         let Some(target) = &mut self.files[to].here else { return };
         target.resize(target.len().max(bytes.len()), 0);
         target[..bytes.len()].copy_from_slice(&bytes);
@@ -302,7 +310,15 @@ impl Run {
     async fn check(&self) -> Result<(), TestCaseError> {
         prop_assert_eq!(self.kernel.files.sync_names().await, Ok(()));
         for (name, file) in NAMES.iter().zip(&self.files) {
-            let here = match self.kernel.cat(name).await {
+            // A read would commit appends, which the next steps are to find uncommitted.
+            let read = match file.here.as_ref().filter(|_| file.has_only_new_appends()) {
+                Some(bytes) => {
+                    prop_assert_eq!(self.kernel.stat(name).await.unwrap().size_bytes, bytes.len() as u64);
+                    Ok(bytes.clone())
+                }
+                None => self.kernel.cat(name).await,
+            };
+            let here = match read {
                 Ok(bytes) => Some(bytes),
                 Err(FsError::NotFound) => None,
                 Err(error) => return Err(TestCaseError::fail(format!("cat {name}: {error}"))),

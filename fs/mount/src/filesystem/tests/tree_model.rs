@@ -84,7 +84,8 @@ impl Run {
             Step::Append(index, byte) => {
                 let node = self.select(index).and_then(|path| self.tree.get_mut(&path));
                 if let Some(Node::File { here, handle: Some(handle), .. }) = node {
-                    self.kernel.append(*handle, &[byte]).await?;
+                    // With `O_APPEND`, the reads of each check would commit the byte.
+                    self.kernel.write(*handle, here.len(), &[byte]).await?;
                     here.push(byte);
                 }
             }

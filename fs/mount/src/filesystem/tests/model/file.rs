@@ -22,6 +22,12 @@ impl File {
         self.commits_if_empty || self.here.as_ref().is_some_and(|bytes| !bytes.is_empty())
     }
 
+    /// Returns true if the file has uncommitted appends and no other changes, so that a read commits it.
+    pub(super) fn has_only_new_appends(&self) -> bool {
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        !self.is_rewritten && length(&self.here) > length(&self.committed_data)
+    }
+
     /// Records that the store now matches this mount's view.
     pub(super) fn mark_committed(&mut self) {
         self.committed_data = self.here.clone();
