@@ -83,11 +83,12 @@ impl OpenFiles {
             return state;
         }
         drop(state);
+        let start = Instant::now();
         let terms = self.prepare_commit(session).await;
         let mut state = session.lock().await;
         if is_due(&state) && !session.has_ended() && terms.is_some_and(|terms| self.may_commit(session, &state, &terms))
         {
-            Box::pin(self.commit_for_reader(session, &mut state)).await;
+            Box::pin(self.commit_for_reader(session, &mut state, start)).await;
         }
         state
     }
@@ -158,8 +159,9 @@ impl OpenFiles {
         self.reader_commits.record(session, Outcome::Failed { at: Instant::now() });
     }
 
-    async fn commit_for_reader(&self, session: &Arc<WriteSession>, state: &mut SessionGuard<'_>) {
-        let (start, writer) = (Instant::now(), state.last_writer());
+    /// Commits `session`. Its writers may have been waiting for a locked page since `start`.
+    async fn commit_for_reader(&self, session: &Arc<WriteSession>, state: &mut SessionGuard<'_>, start: Instant) {
+        let writer = state.last_writer();
         state.set_saving(true);
         let committed = OnOutage::Wait.apply_to(state.commit_or_postpone()).await;
         state.set_saving(false);
