@@ -9,6 +9,8 @@ use super::process::read_process_file;
 /// A thread shows as running until it has been scheduled again after sending its request.
 const RUNNING_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 const RUNNING_ATTEMPTS: usize = 1000;
+/// The immediate retries within each attempt.
+const RUNNING_YIELDS: usize = 4;
 /// The time after which a thread counts as doing more than examining. An `execve` may be waiting for this request.
 const EXAMINATION_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -62,13 +64,24 @@ pub(crate) async fn is_only_examining(thread: u32) -> bool {
 async fn is_in_one_of(thread: u32, calls: &[c_long]) -> Option<bool> {
     for _ in 0..RUNNING_ATTEMPTS {
         // The read waits for a process that is in `execve`.
-        let call = cairn_proto::spawn_blocking(move || read_process_file(thread, "syscall")).await.ok()??;
+        let call = cairn_proto::spawn_blocking(move || read_call(thread)).await.ok()??;
         if !call.starts_with("running") {
             return Some(is_one_of(&call, calls));
         }
         tokio::time::sleep(RUNNING_RETRY_INTERVAL).await;
     }
     Some(false)
+}
+
+/// Reads the system call of `thread`, and first gives it the processor if it has not gone to sleep yet.
+fn read_call(thread: u32) -> Option<String> {
+    for _ in 0..RUNNING_YIELDS {
+        match read_process_file(thread, "syscall") {
+            Some(call) if call.starts_with("running") => std::thread::yield_now(),
+            call => return call,
+        }
+    }
+    read_process_file(thread, "syscall")
 }
 
 fn is_one_of(call: &str, calls: &[c_long]) -> bool {
