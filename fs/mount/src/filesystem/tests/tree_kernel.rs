@@ -130,6 +130,10 @@ impl TreeKernel {
         }
     }
 
+    pub(super) async fn append(&self, handle: u64, data: &[u8]) -> Result<(), FsError> {
+        self.files.write(handle, None, Bytes::copy_from_slice(data).into(), false).await
+    }
+
     pub(super) async fn write(&self, handle: u64, offset: usize, data: &[u8]) -> Result<(), FsError> {
         self.files.write(handle, Some(offset as u64), Bytes::copy_from_slice(data).into(), false).await
     }
