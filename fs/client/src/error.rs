@@ -193,7 +193,7 @@ fn describe_lack_of_space(why: &str) -> String {
     if RefusalCause::QuotaExceeded.labels(why) {
         format!(
             "{why}; have the quota raised, or delete files; in a bucket with versioning, deleted and replaced contents \
-             count until their versions are deleted (see cairn versions -r), as do the unfinished versions in cairn status"
+             count until their versions are deleted (see cairn versions -r)"
         )
     } else if RefusalCause::PoolIsFull.labels(why) {
         format!("no space left: {why}")

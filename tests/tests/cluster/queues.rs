@@ -112,6 +112,25 @@ assert len(runs()) == 3 and stored("full") == b"part" == stored("cut")
 }
 
 #[test]
+fn open_file_that_is_moved_into_a_queue_waits_for_its_writer() {
+    let script = r#"
+run("queue", "create", "q", "in-*", "--settle", "3s")
+process, handles = worker(), {}
+for name, mount in ("own", here), ("other", there):
+    handles[name] = os.open(f"{here}/{name}", os.O_WRONLY | os.O_CREAT)
+    os.write(handles[name], b"head "), os.close(os.dup(handles[name]))
+    os.rename(f"{mount}/{name}", f"{mount}/in-{name}")
+put("in-later", b"1")
+until(runs)
+for handle in handles.values():
+    os.write(handle, b"tail"), os.close(handle)
+until(lambda: shown()["waiting"] == 0)
+assert runs() == sorted([created("in-later", b"1"), *(created(f"in-{name}", b"head tail") for name in handles)]), runs()
+"#;
+    run(ClusterOptions::small(), script);
+}
+
+#[test]
 fn copy_costs_no_further_request_or_command() {
     let script = r#"
 def applied_index() -> int:

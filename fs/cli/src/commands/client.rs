@@ -265,6 +265,6 @@ mod tests {
         assert_eq!(list.text().lines().count(), 2);
         let impact = list.clients[0].impact(false);
         assert_eq!(impact.lines().count(), 5, "{impact}");
-        assert!(impact.contains("discard: unknown") && impact.ends_with("(2 not shown)"), "{impact}");
+        assert!(impact.contains("refuse: unknown") && impact.ends_with("(2 not shown)"), "{impact}");
     }
 }

@@ -117,7 +117,7 @@ impl FileSystem {
             cairn_proto::spawn(client_session::follow(store.clone(), sessions.clone(), inodes.clone(), locks.clone())),
             cairn_proto::spawn(names.touches.clone().run()),
             cairn_proto::spawn(sessions.clone().reclaim_memory(files.budget.clone())),
-            cairn_proto::spawn(sessions.clone().record_losses()),
+            cairn_proto::spawn(sessions.clone().follow_name_changes()),
             cairn_proto::spawn(recent.clone().expire()),
             cairn_proto::spawn(prefetcher.clone().expire()),
         ];

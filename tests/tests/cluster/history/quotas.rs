@@ -164,6 +164,7 @@ for flags in [os.O_TRUNC, os.O_TRUNC | os.O_APPEND]:
     fails_with(errno.EDQUOT, os.close, handle)
     assert stored("q-log") == b"old"
 shell("! cp source q-log && ! cp --reflink=never source q-log")
+until(lambda: os.stat("q-log").st_size == 3)
 assert stored("q-log") == b"old" and json.loads(run("status", "--json"))["lost_writes"] == []
 
 # Each mount accepts all the free space, and both store it.

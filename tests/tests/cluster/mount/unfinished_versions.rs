@@ -122,6 +122,13 @@ handle = opened(f"{mount}/q/f", data[::-1])
 until(lambda: unfinished("q/f") == [data[::-1]])
 os.write(handle, b"end"), os.close(handle)
 assert stored("q/f") == data[::-1] + b"end"
+
+run("settings", "set", "--history", "off")
+handle = opened(f"{mount}/q/f", b"part")
+fails_with(errno.EFBIG, os.ftruncate, handle, 1 << 62)
+fails_with(errno.EFBIG, os.close, handle)
+until(lambda: status()["unfinished_versions"]["count"] == 1)
+assert unfinished("q/f") == [b"part"] and stored("q/f") == data[::-1] + b"end"
 run("fsck")
 "#);
 }

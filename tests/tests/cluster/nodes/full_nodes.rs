@@ -74,6 +74,22 @@ assert stored(str(number - 1)) == 6 * piece
 }
 
 #[test]
+fn s21_open_files_keep_little_more_space_than_they_need() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    let _nodes = mounts.cluster().restart_nodes_with_limit("24MiB");
+    mounts.run(
+        r#"
+piece = os.urandom(70_000)
+with mounted() as path:
+    handles = [os.open(f"{path}/{number}", os.O_RDWR | os.O_CREAT) for number in range(40)]
+    for call in (lambda handle: os.write(handle, piece), os.fsync, lambda handle: os.write(handle, piece), os.close):
+        list(map(call, handles))
+assert stored("39") == 2 * piece
+"#,
+    );
+}
+
+#[test]
 fn s93_copy_that_gets_enospc_is_no_lost_write() {
     let Some(mounts) = TwoMounts::start() else { return };
     let _nodes = mounts.cluster().restart_nodes_with_limit("8MiB");

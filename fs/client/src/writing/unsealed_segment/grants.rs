@@ -88,10 +88,13 @@ impl UnsealedSegment {
         };
         let own_bytes = least_bytes.max(promised_rows.map_or(bytes_of(1, 1), |rows| bytes_of(rows, 2)));
         let needed_bytes = own_bytes.max(bytes_of(self.promised_rows, 2));
-        let is_full_row = length == layout.row_size_bytes();
-        let ahead_bytes = if is_full_row { sent.clamp(NEW_CHUNK_BYTES, MAX_WANTED_BYTES) } else { 0 };
-        // A writer that adds to its rows then needs few requests.
-        let wanted_bytes = ahead_bytes.max(promised_rows.map_or(0, |_| 2 * needed_bytes));
+        // An open file keeps its grant until its commit, so it asks for more only as it grows.
+        let wanted_bytes = match promised_rows {
+            None if length == layout.row_size_bytes() => sent.clamp(NEW_CHUNK_BYTES, MAX_WANTED_BYTES),
+            None => 0,
+            Some(1) if is_first => 2 * needed_bytes,
+            Some(_) => sent.min(MAX_WANTED_BYTES),
+        };
         Some((chunk, SpaceRequest { needed_bytes, wanted_bytes }, own_bytes))
     }
 

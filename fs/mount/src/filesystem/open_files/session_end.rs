@@ -39,6 +39,17 @@ impl OpenFiles {
         }
     }
 
+    /// Waits until a closed file no longer lacks space for its commit.
+    pub(crate) async fn wait_for_space(&self, session: &Arc<WriteSession>) {
+        if session.waits_for_space() {
+            tracing::warn!(key = %session.key(), "the unmount waits for space; cairn umount --force discards the file");
+        }
+        while session.waits_for_space() && !session.has_writers() {
+            tokio::time::sleep(SPACE_RETRY_INTERVAL).await;
+            self.finish(session).await;
+        }
+    }
+
     /// Commits and ends a session if it has no writers left.
     pub(crate) async fn finish(&self, session: &Arc<WriteSession>) {
         if !session.has_writers() {
@@ -73,7 +84,8 @@ impl OpenFiles {
         let older = end_session(&self.sessions, &self.inodes, session, &mut state).await;
         drop(state);
         self.budget.notify_idle();
-        for inode in older {
+        // After a failure, the kernel still has the length of the discarded contents.
+        for inode in older.into_iter().chain(session.has_failed().then(|| session.inode())) {
             self.kernel.invalidate(Invalidation::Attributes(inode)).await;
         }
     }

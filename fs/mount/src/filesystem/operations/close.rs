@@ -250,6 +250,7 @@ impl FileSystem {
     }
 
     async fn drain_session(&self, session: Arc<WriteSession>, is_unused: bool, is_wal: bool) -> bool {
+        Box::pin(self.files.wait_for_space(&session)).await;
         if !is_wal {
             Box::pin(self.stop_writers(&session, is_unused)).await;
         }

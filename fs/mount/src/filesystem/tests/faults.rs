@@ -123,6 +123,19 @@ async fn s21_closed_file_keeps_its_data_until_there_is_space() {
     assert_eq!((kernel.committed_data("f").unwrap(), kernel.files.lost_files()), (b"accepted".into(), vec![]));
 }
 
+#[tokio::test(start_paused = true)]
+async fn s21_unmount_waits_for_the_space_of_a_closed_file() {
+    let kernel = Kernel::new();
+    let handle = kernel.open("f", WRITE).await.unwrap();
+    kernel.write(handle, 0, b"accepted").await.unwrap();
+    (0..4).for_each(|_| kernel.store.fail_next(Call::Commit, no_space()));
+    kernel.close(handle).await.unwrap_err();
+    assert_eq!(
+        (kernel.files.drain(true).await.lost, kernel.committed_data("f").unwrap()),
+        (vec![], b"accepted".into())
+    );
+}
+
 #[tokio::test]
 async fn s21_appends_outlast_a_lack_of_space_while_they_are_reapplied() {
     let kernel = Kernel::new();

@@ -48,7 +48,7 @@ async fn failed_write_reverts_to_committed_size() {
         let reader = kernel.open("f", READ).await.unwrap();
         let writer = kernel.open("f", mode).await.unwrap();
         kernel.write(writer, 0, b", new").await.unwrap();
-        kernel.store.fail_next(Call::Seal, ClientError::NoSpace { why: "node-1 is full".to_owned() });
+        kernel.store.fail_next(Call::Seal, ClientError::Refused { what: "seal", why: "a fault".to_owned() });
         kernel.flush(writer).await.unwrap_err();
         assert_eq!(kernel.files.attributes(inode, CALLER).await.unwrap().size_bytes, 3, "{mode:?}");
         assert_eq!(kernel.read(reader).await.unwrap(), b"old", "{mode:?}");

@@ -32,8 +32,8 @@ pub(crate) struct SessionTable {
     sessions: Mutex<LiveSessions>,
     /// Notified whenever a key is bound to a session or unbound.
     kernel: Arc<KernelCache>,
-    /// Notified when [`LiveSessions::deleted`] grows.
-    deletions: Notify,
+    /// Notified when [`LiveSessions::deleted`] or [`LiveSessions::moved`] grows.
+    name_changes: Notify,
     /// Notified when [`LiveSessions::postponed`] grows.
     postponements: Notify,
 }
@@ -46,6 +46,8 @@ struct LiveSessions {
     live: HashMap<u64, Arc<WriteSession>>,
     /// The numbers of the sessions whose files other clients have deleted or replaced, until they are examined.
     deleted: HashSet<u64>,
+    /// The numbers of the sessions that have got another key, until they are examined.
+    moved: HashSet<u64>,
     /// The numbers of the sessions whose last commit must be repeated.
     postponed: HashSet<u64>,
 }
@@ -64,6 +66,9 @@ impl LiveSessions {
         if self.by_key.get(&from).is_some_and(|bound| bound.number() == session.number()) {
             self.by_key.remove(&from);
         }
+        if from != *to {
+            self.moved.insert(session.number());
+        }
         if let Some(displaced) = self.by_key.insert(to.clone(), Arc::clone(session)) {
             displaced.set_name(SessionName { key: to.clone(), is_displaced: true });
         }
@@ -79,7 +84,7 @@ impl SessionTable {
             losses: Arc::default(),
             sessions: Mutex::default(),
             kernel,
-            deletions: Notify::new(),
+            name_changes: Notify::new(),
             postponements: Notify::new(),
         }
     }
@@ -114,6 +119,7 @@ impl SessionTable {
     /// Binds `session` to the key `to`, to which this mount has renamed its file.
     pub(crate) fn rebind(&self, to: &Key, session: &Arc<WriteSession>) {
         self.sessions.lock().rebind(to, session);
+        self.name_changes.notify_one();
         self.kernel.names_changed();
     }
 
@@ -144,9 +150,10 @@ impl SessionTable {
         }
         if matches!(anchor, Anchor::File(_)) && !followed.exists {
             sessions.deleted.insert(session.number());
-            self.deletions.notify_one();
+            self.name_changes.notify_one();
         }
         if session.name() != *known {
+            self.name_changes.notify_one();
             self.kernel.names_changed();
         }
         true
@@ -209,16 +216,21 @@ impl SessionTable {
         below.map(|(_, session)| session.clone()).filter(|session| !session.has_failed()).collect()
     }
 
-    /// Writes the loss records of the open files that other clients delete. Runs until dropped.
-    pub(crate) async fn record_losses(self: Arc<Self>) {
+    /// Writes the loss records of the open files that other clients delete, and holds those in their queues that
+    /// are renamed. Runs until dropped.
+    pub(crate) async fn follow_name_changes(self: Arc<Self>) {
         // Each file has a task of its own, because its lock may wait for an outage.
         let mut tasks = JoinSet::new();
         loop {
-            self.deletions.notified().await;
+            self.name_changes.notified().await;
             while tasks.try_join_next().is_some() {}
             let deleted = std::mem::take(&mut self.sessions.lock().deleted);
             for session in deleted.into_iter().filter_map(|number| self.get(number)) {
                 tasks.spawn(record_loss(session));
+            }
+            let moved = std::mem::take(&mut self.sessions.lock().moved);
+            for session in moved.into_iter().filter_map(|number| self.get(number)) {
+                tasks.spawn(async move { session.hold_in_new_queues().await });
             }
         }
     }

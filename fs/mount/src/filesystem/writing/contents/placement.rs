@@ -47,6 +47,11 @@ impl Contents {
         Ok(())
     }
 
+    /// Returns true if the next write must request a segment, because the last request gave none that fits.
+    pub(crate) const fn is_unplaced(&self) -> bool {
+        self.is_unplaced
+    }
+
     /// Returns true if the open segment has rows of the file, or keeps space for them.
     pub(crate) fn needs_its_segment(&self) -> bool {
         self.is_reserved || self.has_sent_rows()

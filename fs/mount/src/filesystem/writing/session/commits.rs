@@ -349,7 +349,7 @@ impl SessionState {
         mode: OpenMode,
         is_compared: bool,
     ) -> Result<(), FsError> {
-        if !self.contents.has_segment() && !self.is_unlinked() {
+        if !self.contents.has_segment() && !self.contents.is_unplaced() && !self.is_unlinked() {
             let layout = self.contents.next_layout(layout);
             let accepts_any_version = mode.truncates || ((mode.appends || is_compared) && self.target.only_appends);
             let begun = self.target.begin(&self.store, layout, accepts_any_version);

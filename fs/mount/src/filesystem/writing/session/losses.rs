@@ -58,16 +58,18 @@ impl SessionState {
         self.fail(error).await
     }
 
-    /// Fails the session of a file whose replacement was refused. The history gets the part, if it keeps versions.
+    /// Fails the session of a file whose replacement was refused. The part becomes a refused version, or without a history
+    /// an unfinished one.
     pub(super) async fn give_up_replacement(&mut self, refusal: FsError) {
         if self.has_uncommitted_data() {
-            match OnOutage::Wait.apply_to(self.keep_as_refused()).await {
+            let keep = async {
+                if self.store.keeps_history().await? { self.keep_as_refused().await } else { self.save_finally().await }
+            };
+            match OnOutage::Wait.apply_to(keep).await {
                 Ok(outcome) => self.pending.kept_as = Some(KeptContents::Saved(outcome)),
                 Err(error) => tracing::info!(key = %self.target.key, %error, "cannot keep the part of a refused file"),
             }
         }
-        // An earlier save would otherwise keep its space until an administrator discards it.
-        self.saves.is_superseded |= !self.pending.are_acknowledged;
         self.fail(refusal).await;
     }
 

@@ -1,9 +1,14 @@
 //! Keeps a file from being processed, or from replacing another, before its writer has finished it.
 
+use std::time::Duration;
+
 use cairn_client::{OnOutage, Precondition};
 
-use super::SessionState;
+use super::{SessionState, WriteSession};
 use crate::filesystem::posix::FsError;
+
+/// The time within which the kernel's release of a closed file arrives. Programs rename such files immediately.
+const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// The evidence on whether the contents are all that the writer means to store.
 #[derive(Debug, Default)]
@@ -12,6 +17,31 @@ pub(super) struct Completeness {
     pub(super) awaits_close: bool,
     /// The refusal or the kill that followed the last successful change.
     pub(super) interruption: Option<FsError>,
+}
+
+impl WriteSession {
+    /// Commits an unfinished file again after a rename has added it to a queue, so that the queue waits for its writer.
+    pub(crate) async fn hold_in_new_queues(&self) {
+        let is_due = |state: &SessionState| {
+            let is_usable = state.check().is_ok() && !state.is_unlinked() && self.has_writers();
+            is_usable && state.stays_open() && matches!(state.target.precondition, Precondition::Blob(_))
+        };
+        let held = async {
+            tokio::time::sleep(RELEASE_DELAY).await;
+            if !is_due(&*self.lock().await) || !self.fetch_save_terms().await?.may_hold_in_queue() {
+                return Ok(());
+            }
+            let mut state = self.lock().await;
+            if !is_due(&state) {
+                return Ok(());
+            }
+            state.is_dirty = true;
+            OnOutage::Wait.apply_to(state.commit_or_postpone()).await
+        };
+        if let Err(error) = Box::pin(held).await {
+            tracing::warn!(key = %self.key(), %error, "a queue may run a renamed file that is still open");
+        }
+    }
 }
 
 impl SessionState {

@@ -84,6 +84,11 @@ impl SaveTerms {
         if why.is_empty() { Ok(()) } else { Err(ClientError::NoSpace { why: why.clone() }) }
     }
 
+    /// Returns true if the file is in a queue, and a further commit can make it wait there.
+    pub(super) const fn may_hold_in_queue(&self) -> bool {
+        self.limits.enters_queue && self.may_replace
+    }
+
     /// Returns true if a commit would enter a queue or add an object version. With `appends`, it extends the last one.
     fn has_effects(&self, appends: bool) -> bool {
         let limits = &self.limits;
