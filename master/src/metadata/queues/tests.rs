@@ -115,7 +115,8 @@ async fn open_file_waits_through_a_rename_until_its_writer_or_its_session_ends()
         files.push(client.world.leader.blobs.commit(request).await.unwrap().entry.unwrap().file);
     }
     client.change([KeyClient::rename("closed", "renamed")]).await;
-    assert_eq!(keys(&client.claim_after(60 * SECOND).await), NONE);
+    assert_eq!(keys(&client.claim_after(2 * SECOND).await), NONE);
+    assert_eq!(keys(&client.queued(false).await), ["refused", "renamed", "stranded"]);
     for (file, is_incomplete) in files.into_iter().zip([false, true]) {
         let request = wire::EndWriteRequest { session: client.session.0, file, is_incomplete };
         client.queues().end_write(request).await.unwrap();

@@ -14,13 +14,13 @@ use crate::cluster::status::Hardware;
 use crate::cluster::transactions::RedundancyCheck;
 use crate::metadata::blobs::abandoned_versions;
 use crate::metadata::history::oldest_time;
-use crate::state::State;
 use crate::state::cluster_clock::ClusterTime;
 use crate::state::failure::Failure;
 use crate::state::history::{FormerPeriod, Horizon, Snapshots, history_period};
 use crate::state::ledger::JobHealth;
 use crate::state::settings_record::whole_ms;
 use crate::state::totals::{Counter, Totals};
+use crate::state::{State, keys};
 
 /// Number of heartbeat intervals after an election within which a live client is expected to report its open writes.
 const REPORT_WAIT_HEARTBEATS: u32 = 5;
@@ -75,7 +75,12 @@ impl LeaderState {
 
     /// Returns the number of unfinished versions whose writers are gone, and the first of them.
     async fn abandoned(&self) -> Result<(u64, Vec<wire::AbandonedVersion>), Failure> {
-        let is_silent = self.silence();
+        /// Fewer versions are counted in place, so that the status does not wait behind other scans.
+        const SCANNED_FROM: usize = 256;
+        let (is_silent, view) = (self.silence(), self.context.ledger.view()?);
+        if State(view.as_ref()).page(keys::UNFINISHED, keys::UNFINISHED, SCANNED_FROM)?.len() < SCANNED_FROM {
+            return Ok(abandoned_versions(&State(view.as_ref()), is_silent)?);
+        }
         self.context.ledger.scan(0, move |state| Ok(abandoned_versions(state, is_silent)?)).await
     }
 
