@@ -57,7 +57,8 @@ struct NewBackup {
     created: CreateReport,
 }
 
-/// Copies the scope of `header`, and returns the report and the list. Returns `None` if a prefix or key matches nothing.
+/// Copies the scope of `header`, and returns the report and the list. Returns `None` if a prefix or key matches
+/// nothing.
 pub(super) async fn save(
     (client, status): (&Client, &GetStatusResponse),
     mut header: Header,

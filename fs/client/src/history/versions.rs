@@ -71,8 +71,8 @@ pub enum FormerKeys {
     WithUnfinishedVersions,
     /// Keys that have unfinished versions whose writers have left, each with the newest of them.
     Abandoned,
-    /// Like [`Self::Abandoned`], for the keys that do not exist. Includes the unfinished versions that were deleted, and
-    /// omits those that were saved or deleted up to this log index.
+    /// Like [`Self::Abandoned`], for the keys that do not exist. Includes the unfinished versions that were deleted,
+    /// and omits those that were saved or deleted up to this log index.
     UnfinishedWithoutFile(u64),
     /// All unfinished versions that the snapshot with this log index holds. A key may have several.
     OpenAt(u64),

@@ -26,8 +26,8 @@ pub(super) const VERSIONS_PER_KEY_LIMIT: usize = 256;
 /// Maximum number of abandoned versions among which a status seeks those that its sender may read.
 const LISTED_LIMIT: usize = 16_384;
 
-/// Plans the save of an unfinished version, which is abandoned without a `writer`. The caller has dropped the one that it
-/// replaces.
+/// Plans the save of an unfinished version, which is abandoned without a `writer`. The caller has dropped the one that
+/// it replaces.
 pub(super) fn plan_save(
     session: &mut StoreSession,
     request: &CommitRequest,

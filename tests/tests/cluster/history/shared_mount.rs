@@ -150,8 +150,8 @@ fn cluster() -> Option<DevCluster> {
 const UNFINISHED: &str = r#"
 mkdir -m 755 m/home; install -d -m 700 -o 1001 m/home/ann; install -d -m 755 -o 1002 m/home/bob
 ann 'echo old >home/ann/old'; sync m/home; mkdir other; mkfifo ready
-CAIRN_ACCESS_KEY_FILE=$ADMINISTRATOR cairn mount other --masters $MASTERS -o directories,commit=200ms >ready & crashed=$!
-read -r <ready
+CAIRN_ACCESS_KEY_FILE=$ADMINISTRATOR cairn mount other --masters $MASTERS -o directories,commit=200ms >ready &
+crashed=$!; read -r <ready
 python3 -Sc '
 import os, signal
 for name, user in ("ann/new", 1001), ("ann/old", 1001), ("bob/secret", 1002):
@@ -159,7 +159,9 @@ for name, user in ("ann/new", 1001), ("ann/old", 1001), ("bob/secret", 1002):
     os.fchown(handle, user, user), os.write(handle, b"saved")
 signal.pause()' & writer=$!
 trap 'kill $writer' EXIT
-for name in ann/new ann/old bob/secret; do eventually 1 eval "cairn versions m/home/$name | grep -c ' 5 .*unfinished'"; done
+for name in ann/new ann/old bob/secret; do
+    eventually 1 eval "cairn versions m/home/$name | grep -c ' 5 .*unfinished'"
+done
 kill -9 $crashed
 eventually $'home/ann/new\nhome/ann/old\nhome/bob/secret' ann 'cairn ls --unfinished'
 same home/bob/secret bob 'cairn ls --deleted'

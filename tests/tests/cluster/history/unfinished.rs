@@ -62,7 +62,8 @@ fn status_leads_to_one_command_that_restores_all_versions() {
 count = sized(1_100, 15_000)
 resource.setrlimit(resource.RLIMIT_NOFILE, (count + 100, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 mount, process = start()
-os.mkdir(f"{mount}/jobs"), put("deleted", b"old"), run("rm", "s3://deleted"), put("report", b"old"), put("newer", b"old")
+os.mkdir(f"{mount}/jobs"), put("deleted", b"old"), run("rm", "s3://deleted")
+put("report", b"old"), put("newer", b"old")
 for number in range(count):
     opened(f"{mount}/jobs/{number}", b"job %d" % number)
 opened(f"{mount}/report", b"saved"), opened(f"{mount}/newer", b"saved")

@@ -13,7 +13,7 @@ os.fchmod(out, 0o640), os.write(out, data)
 until(lambda: (saved("jobs/out"), saved("report")) == ([data], [b"part"]))
 assert '"jobs/out" was not closed' in run("backup", "create", target)
 [created] = lines("backup", "create", target)
-assert (created["unfinished"], created["complete"], created["copied_files"]) == (["jobs/out", "report"], True, 0), created
+assert (created["unfinished"], created["complete"], created["copied_files"]) == (["jobs/out", "report"], True, 0)
 run("backup", "verify", target)
 
 os.close(out), os.close(report), put("report", b"later")

@@ -14,10 +14,8 @@ use crate::output::console;
 
 /// Arguments of `cairn undelete`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  cairn undelete notes.txt\n  cairn undelete '*.jpg' --at 10m\n  cairn undelete -r photos --at 14:05\n  \
-    cairn undelete --unfinished -r jobs --yes"
-)]
+#[command(after_help = "Examples:\n  cairn undelete notes.txt\n  cairn undelete '*.jpg' --at 10m\n  \
+    cairn undelete -r photos --at 14:05\n  cairn undelete --unfinished -r jobs --yes")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct UndeleteArguments {
     /// A file or a pattern, as in `cairn ls --deleted`

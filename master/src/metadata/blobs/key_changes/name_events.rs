@@ -78,8 +78,8 @@ impl KeyChanges {
         Ok(has_versions)
     }
 
-    /// Moves the first `limit` unfinished versions below the directory `from` to `to`, and returns their number. Call it
-    /// after the markers have moved. Fails if a new key would be too long.
+    /// Moves the first `limit` unfinished versions below the directory `from` to `to`, and returns their number. Call
+    /// it after the markers have moved. Fails if a new key would be too long.
     pub(crate) fn move_unfinished_below(
         &mut self,
         session: &mut StoreSession,

@@ -47,8 +47,8 @@ impl KeyChanges {
         self.rules.tracks_unfinished
     }
 
-    /// Drops a version that was replaced, restored or discarded, unless a snapshot holds it. The rest of the command can
-    /// use its share of the quotas.
+    /// Drops a version that was replaced, restored or discarded, unless a snapshot holds it. The rest of the command
+    /// can use its share of the quotas.
     pub(in crate::metadata::blobs) fn drop_unfinished(
         &mut self,
         session: &mut StoreSession,
@@ -137,7 +137,8 @@ impl KeyChanges {
         self.check_size(session)
     }
 
-    /// Counts the moved versions in their new quotas. No limit refuses them, so call it after the additions with limits.
+    /// Counts the moved versions in their new quotas. No limit refuses them, so call it after the additions with
+    /// limits.
     pub(super) fn record_moved_charges(&self, session: &mut StoreSession) -> Result<(), StateError> {
         if self.unfinished.moved_charges.is_empty() {
             return Ok(());

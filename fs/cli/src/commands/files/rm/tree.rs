@@ -157,8 +157,8 @@ fn former_keys<'a>(client: &'a Client, prefix: &str, pattern: &'a str) -> Keys<'
     merge(keys_in_history(client, pattern), versioned).map_ok(|(key, _)| (key, ())).boxed()
 }
 
-/// Lists the matching keys that have abandoned versions. Without the read right, which that needs, the versions still go
-/// with the markers of their directories.
+/// Lists the matching keys that have abandoned versions. Without the read right, which that needs, the versions still
+/// go with the markers of their directories.
 fn abandoned<'a>(client: &'a Client, pattern: &'a str) -> Keys<'a, ()> {
     let keys = key_streams::former_keys(client, FormerKeys::Abandoned, pattern).map_ok(|(key, _)| (key, ()));
     keys.take_while(|listed| ready(!matches!(listed, Err(ClientError::AccessDenied { .. })))).boxed()
