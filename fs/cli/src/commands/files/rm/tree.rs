@@ -47,11 +47,24 @@ impl TreeRemoval<'_> {
         let mut key_loop = KeyLoop::new(self.name, "rm", CONCURRENT_KEYS)
             .also_stopping_at(|error| matches!(error, ClientError::AccessDenied { .. }));
         let (mut batches, mut progress) = (children_first(keys), Progress::counter("keys deleted"));
-        while let Some(batch) = batches.try_next().await? {
-            let remove = async |key: &Key, entry| self.remove(key, entry, prefix).await;
-            let removals =
-                key_loop.run(stream::iter(batch), remove, |_, removed| removed.map(|()| progress.advance(1)));
-            self.client.in_batches(removals).await?;
+        // Abandoned versions go in a second pass, because a directory returns only with those that it had at its end.
+        let is_abandoned = |entry: &Option<StampedEntry>| !self.purges && entry.is_none();
+        let mut has_abandoned = false;
+        for is_second_pass in [false, true] {
+            if is_second_pass {
+                if !has_abandoned {
+                    break;
+                }
+                batches = children_first(self.keys(&view, &key, &pattern).await?);
+            }
+            while let Some(mut batch) = batches.try_next().await? {
+                has_abandoned |= batch.iter().any(|(_, entry)| is_abandoned(entry));
+                batch.retain(|(_, entry)| is_abandoned(entry) == is_second_pass);
+                let remove = async |key: &Key, entry| self.remove(key, entry, prefix).await;
+                let removals =
+                    key_loop.run(stream::iter(batch), remove, |_, removed| removed.map(|()| progress.advance(1)));
+                self.client.in_batches(removals).await?;
+            }
         }
         drop(progress);
         if is_versioned && key_loop.failed_keys() == 0 && bucket_of(prefix) != Some(prefix) {
