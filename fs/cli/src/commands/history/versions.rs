@@ -123,6 +123,8 @@ impl VersionsArguments {
         };
         let mut history = client.all_versions(key).await?;
         history.retain(|version| !cairn_undo::is_loss_record(version));
+        // An unfinished version that has returned to its key may also be there as a former one.
+        history.dedup_by(|next, first| next.is_former_unfinished() && next.since_index == first.since_index);
         let has_history = !history.is_empty();
         inherit_writers(&mut history);
         if self.filter.is_set() {
