@@ -39,17 +39,17 @@ run("fsck", "--deep")
 }
 
 #[test]
-fn version_of_an_evicted_mount_counts_for_no_quota() {
+fn version_of_a_killed_mount_counts_for_no_quota() {
     run(r#"
 mount, process = start()
 os.mkdir(f"{mount}/q"), run("quota", "set", "s3://q/", "--bytes", "1000000B")
 data = os.urandom(750_000)
-crash(mount, process, {"q/copy": data})
+opened(f"{mount}/q/copy", data)
+until(lambda: saved("q/copy") == [data])
 def fits():
     return subprocess.run([cairn, "put", "-", "s3://q/other"], input=data, capture_output=True).returncode == 0
 assert not fits()
-session = max(it["session"] for it in lines("client", "list")[0]["clients"] if it["purpose"].startswith("mount"))
-run("client", "evict", str(session), "--yes")
+process.kill()
 until(fits)
 assert saved("q/copy") == [data]
 run("fsck")
