@@ -8,7 +8,6 @@ use cairn_proto::records::{
 };
 use cairn_proto::{Refusal, wire};
 
-use super::unfinished::normalize_import;
 use super::versions::normalize_commit;
 use crate::state::blob_record::BlobRecord;
 
@@ -157,6 +156,16 @@ impl CommitRequest {
             Precondition::Absent => Refusal::invalid(format!("{what} does not exist")),
         }
     }
+}
+
+/// Turns the import of an unfinished version into a save. Returns false, and changes nothing, for any other request.
+pub(super) fn normalize_import(request: &mut wire::CommitBlobRequest) -> bool {
+    let is_import = request.imports.take_if(|import| import.is_unfinished).is_some();
+    if is_import {
+        let condition = Some(wire::precondition::Condition::Blob(request.blob.clone()));
+        (request.saves_unfinished, request.precondition) = (true, Some(wire::Precondition { condition }));
+    }
+    is_import
 }
 
 impl TryFrom<wire::CommitBlobRequest> for CommitRequest {

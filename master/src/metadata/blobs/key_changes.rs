@@ -25,6 +25,7 @@ pub(crate) use self::name_events::skip_if_damaged;
 use self::queues::FileChange;
 pub(crate) use self::queues::{enters_queue, is_queueable, queues_of_key};
 use self::unfinished::UnfinishedChanges;
+pub(super) use self::unfinished::{VERSIONS_PER_KEY_LIMIT, private_parents};
 use super::user_attributes::inherited_user_attributes;
 use crate::clock::WallClock;
 use crate::metadata::access::{RemovalCause, RemovedBlob};

@@ -10,6 +10,7 @@ use super::anchor::{Anchor, check_directory_exists, check_parent, moved_to};
 use super::border;
 use super::change_names::required_attributes;
 use super::commit::check_requirements;
+use super::commit_request::normalize_import;
 use super::lifecycle::plan_advance_pass;
 use super::list::{list_refused, list_unfinished};
 use super::namesake::check_no_namesake;
@@ -18,7 +19,7 @@ use super::purge::{plan_purged_key, purge_versions};
 use super::refused::plan_refused_version;
 use super::rename::{lacks_attributes, wait_for_attributes};
 use super::restore::{RestoreRequest, check_parents, plan_restore};
-use super::unfinished::{normalize_import, plan_discard, plan_replacement, plan_save};
+use super::unfinished::{plan_discard, plan_replacement, plan_save};
 use super::user_attributes::{UserAttributesRequest, plan_change_user_attributes};
 use super::versions::check_version_request;
 use super::{

@@ -5,7 +5,8 @@ use cairn_proto::records::{
 use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 
-use super::{CommitContext, CommitRequest, KeyChanges, check_no_namesake, plan_commit, unfinished};
+use super::key_changes::private_parents;
+use super::{CommitContext, CommitRequest, KeyChanges, check_no_namesake, plan_commit};
 use crate::metadata::access::permits;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
@@ -137,7 +138,7 @@ fn keep_protection(state: &State<'_>, saved: &Version, commit: &mut CommitReques
         return Ok(());
     }
     check_no_namesake(state, &saved.key)?;
-    if unfinished::private_parents(state, &saved.key)? < saved.save.map_or(0, |save| save.private_parents) {
+    if private_parents(state, &saved.key)? < saved.save.map_or(0, |save| save.private_parents) {
         commit.attributes.mode &= !SHARED_BITS;
     }
     Ok(())

@@ -6,11 +6,12 @@
 mod tests;
 
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{Key, UploadKey, Usage, parent_markers};
+use cairn_proto::records::{Key, UploadKey, Usage};
 use cairn_proto::security::Right;
 use cairn_proto::{Refusal, wire};
 
 use super::commit::find_existing_commit;
+use super::key_changes::{VERSIONS_PER_KEY_LIMIT, private_parents};
 use super::refused::plan_uncommitted_blob;
 use super::{CommitContext, CommitRequest, KeyChanges};
 use crate::metadata::access::permits;
@@ -21,8 +22,6 @@ use crate::state::quota::add_usage;
 use crate::state::{State, keys};
 use crate::store::StoreSession;
 
-/// Number of unfinished versions of one key at which further writers cannot save.
-pub(super) const VERSIONS_PER_KEY_LIMIT: usize = 256;
 /// Maximum number of abandoned versions among which a status seeks those that its sender may read.
 const LISTED_LIMIT: usize = 16_384;
 
@@ -63,16 +62,6 @@ pub(super) fn plan_save(
     key_changes.count_usage(session, key, version.charge())?;
     version.write(session);
     Ok(wire::CommitBlobResponse { entry: Some(version.entry.into()), charged: charge, ..Default::default() })
-}
-
-/// Turns the import of an unfinished version into a save. Returns false, and changes nothing, for any other request.
-pub(super) fn normalize_import(request: &mut wire::CommitBlobRequest) -> bool {
-    let is_import = request.imports.take_if(|import| import.is_unfinished).is_some();
-    if is_import {
-        let condition = Some(wire::precondition::Condition::Blob(request.blob.clone()));
-        (request.saves_unfinished, request.precondition) = (true, Some(wire::Precondition { condition }));
-    }
-    is_import
 }
 
 /// Returns the version `id`, under whichever key it has now.
@@ -139,16 +128,6 @@ pub(super) fn release_usage(session: &mut StoreSession, version: &Version) -> Re
 
 fn is_saved_by(version: &Version, client: SessionId) -> bool {
     version.save.is_some_and(|save| save.session == client.0)
-}
-
-/// Counts the directories above `key` that exclude some users.
-pub(super) fn private_parents(state: &State<'_>, key: &Key) -> Result<u64, Failure> {
-    let mut count = 0;
-    for marker in parent_markers(key.as_str()) {
-        let found = state.stamped_entry(&Key::try_from(marker).map_err(Refusal::from)?)?;
-        count += u64::from(found.is_some_and(|found| found.entry.attributes.is_private()));
-    }
-    Ok(count)
 }
 
 /// Returns whether the writer of `version` has left or `is_silent`. Both are true of the session 0.

@@ -1,13 +1,9 @@
 //! The parts of a version that only an unfinished one has.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::{StampedEntry, Usage};
 use cairn_proto::wire;
 
-use super::Version;
 use crate::state::failure::StateError;
 use crate::state::{State, keys};
 
@@ -68,44 +64,5 @@ impl Save {
     /// Returns whether the writer has abandoned the version, or its session has ended. Neither can be reversed.
     pub(crate) fn has_writer_left(self, state: State<'_>) -> Result<bool, StateError> {
         Ok(self.session == 0 || !state.exists(&keys::session(SessionId(self.session)))?)
-    }
-}
-
-impl Version {
-    /// Returns whether this is an unfinished version that only the history or a snapshot keeps.
-    pub(crate) fn is_former_unfinished(&self) -> bool {
-        self.save.is_some_and(|save| save.ended_at_ms.is_some())
-    }
-
-    /// Returns the log index at which an unfinished version's key was deleted.
-    pub(crate) fn deleted_at(&self) -> Option<u64> {
-        self.save?.deleted_at
-    }
-
-    /// Returns the log indexes at which a snapshot holds the version.
-    pub(crate) fn span(&self) -> Range<u64> {
-        let Some(save) = self.save else { return self.since..self.until };
-        let end = if self.is_former_unfinished() { self.until } else { u64::MAX };
-        save.named_at.unwrap_or(self.since)..save.deleted_at.unwrap_or(end)
-    }
-
-    /// Returns the amount that quotas count for the version.
-    pub(crate) fn charge(&self) -> Usage {
-        match self.save.map(|save| save.charge) {
-            None => Usage::default(),
-            Some(None) => Usage::of(Some(&self.entry)),
-            Some(Some(wire::UsageGrowth { bytes, keys })) => Usage { bytes, keys },
-        }
-    }
-
-    /// Returns the usage that a commit of the version would add to that of the key's `current` entry.
-    pub(crate) fn growth_over(&self, current: Option<&StampedEntry>) -> Usage {
-        let change = Usage::of(Some(&self.entry)).minus(Usage::of(current));
-        Usage { bytes: change.bytes.max(0), ..change }
-    }
-
-    /// Returns the version with `save` in place of its own.
-    pub(crate) fn with_save(&self, save: Save) -> Self {
-        Self { save: Some(save), ..self.clone() }
     }
 }

@@ -6,10 +6,9 @@
 use cairn_proto::Refusal;
 use cairn_proto::records::{Attributes, DELIMITER, Key, KeyEntry, SHARED_BITS};
 
-use super::unfinished::rewrite;
+use super::unfinished::{VERSIONS_PER_KEY_LIMIT, rewrite};
 use super::{KeyChanges, KeyUpdate};
 use crate::metadata::access::RemovalCause;
-use crate::metadata::blobs::unfinished::VERSIONS_PER_KEY_LIMIT;
 use crate::state::failure::{Failure, StateError};
 use crate::state::history::{DirectorySweep, Version};
 use crate::state::{State, damaged, decode, encode, keys};

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use cairn_proto::records::{Key, Usage};
-use cairn_proto::wire;
+use cairn_proto::records::{Key, Usage, parent_markers};
+use cairn_proto::{Refusal, wire};
 
 use super::KeyChanges;
-use crate::metadata::blobs::unfinished::private_parents;
 use crate::state::blob_record::BlobRecord;
 use crate::state::failure::{Failure, StateError};
 use crate::state::format::{OPEN_FILES_FORMAT, is_usable, plan_use};
@@ -15,6 +14,9 @@ use crate::state::key_rules::KeyRules;
 use crate::state::quota::add_usage;
 use crate::state::{State, damaged, encode, keys};
 use crate::store::StoreSession;
+
+/// Number of unfinished versions of one key at which further writers cannot save.
+pub(in crate::metadata::blobs) const VERSIONS_PER_KEY_LIMIT: usize = 256;
 
 /// The state of one command's changes of unfinished versions.
 #[derive(Debug, Default)]
@@ -230,4 +232,14 @@ fn edit_blob(
     edit(&mut record);
     session.put(keys::blob(id), encode(&wire::Blob::from(&record)));
     Ok(())
+}
+
+/// Counts the directories above `key` that exclude some users.
+pub(in crate::metadata::blobs) fn private_parents(state: &State<'_>, key: &Key) -> Result<u64, Failure> {
+    let mut count = 0;
+    for marker in parent_markers(key.as_str()) {
+        let found = state.stamped_entry(&Key::try_from(marker).map_err(Refusal::from)?)?;
+        count += u64::from(found.is_some_and(|found| found.entry.attributes.is_private()));
+    }
+    Ok(count)
 }
