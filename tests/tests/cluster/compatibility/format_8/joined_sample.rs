@@ -96,7 +96,7 @@ fn joined_hosts_keep_their_credentials_pools_and_unfinished_work() {
 
 fn assert_declared_key_and_monitoring_token_work(site: &Site) {
     site.run("a", &format!("{GET_AS_APP} --fail --retry 6 --retry-all-errors -o /tmp/data"));
-    site.run("a", "cairn cat s3://work/data | cmp /tmp/data");
+    site.run("a", "cairn cat work/data | cmp /tmp/data");
     let undeclared = site.run("b", &format!("{GET_AS_APP} --retry 6 --retry-connrefused"));
     assert!(undeclared.contains("InvalidAccessKeyId"), "{undeclared}");
 
@@ -133,7 +133,7 @@ fn assert_persons_keep_their_access(site: &mut Site) {
     site.run("b", "until cairn cat s3://projects/seq/notes.txt; do sleep 0.2; done");
     site.run("laptop", "cp -r /mnt/laptop/srv/home /srv; mkdir /srv/seq; HOME=/srv/home cairn mount /srv/seq --daemon");
     assert!(site.run("laptop", "cat /srv/seq/notes.txt") == notes, "the notes have other contents");
-    site.fails("laptop", "HOME=/srv/home cairn cat s3://work/data", "may not read");
+    site.fails("laptop", "HOME=/srv/home cairn cat work/data", "may not read");
 }
 
 #[test]
