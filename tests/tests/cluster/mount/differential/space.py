@@ -12,7 +12,6 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
 from pathlib import Path
 
 LIMIT_BYTES = 600_000
@@ -31,16 +30,17 @@ class Comparison:
     def free_bytes(self) -> int:
         return LIMIT_BYTES - sum(path.stat().st_size for path in self.local.iterdir())
 
-    def change(self, handle: tuple[str, int, int], growth: int, call: Callable[[int], object]) -> None:
-        fits = growth <= self.free_bytes()
+    def write(self, mounted: int, local: int, data: bytes, offset: int) -> None:
+        """A write may end early, as on a local disk."""
+        fitting = os.fstat(local).st_size - offset + self.free_bytes()
         try:
-            call(handle[1])
+            written = os.pwrite(mounted, data, offset)
         except OSError as error:
-            assert error.errno == errno.EDQUOT and not fits, f"{error}, with {self.free_bytes()} B free"
-            self.refusals += 1
-        else:
-            assert fits, f"{growth} B were accepted, with {self.free_bytes()} B free"
-            call(handle[2])
+            assert error.errno == errno.EDQUOT, error
+            written = 0
+        assert written <= fitting if len(data) > fitting else written == len(data), f"{written} of {fitting} B"
+        self.refusals += written < len(data)
+        os.pwrite(local, data[:written], offset)
 
     def close(self, handle: tuple[str, int, int]) -> None:
         self.handles.remove(handle)
@@ -53,7 +53,8 @@ class Comparison:
 
     def open(self, name: str, flags: int) -> None:
         if (self.local / name).exists() or self.free_bytes() > 0:
-            mounted, local = (os.open(root / name, os.O_RDWR | os.O_CREAT | flags) for root in (self.mounted, self.local))
+            flags |= os.O_RDWR | os.O_CREAT
+            mounted, local = (os.open(root / name, flags) for root in (self.mounted, self.local))
             self.handles.append((name, mounted, local))
             # Other mounts see an empty file only after its last close.
             os.fsync(mounted)
@@ -69,7 +70,7 @@ class Comparison:
         if verb == "write":
             appends = draw.random() < 0.6 or is_appending(local)
             offset, data = size if appends else draw.randint(0, size), draw.randbytes(draw.choice(LENGTHS))
-            self.change(handle, offset + len(data) - size, lambda file: os.pwrite(file, data, offset))
+            self.write(mounted, local, data, offset)
         elif verb == "close":
             self.close(handle)
         elif verb == "delete":
@@ -80,7 +81,8 @@ class Comparison:
             return
         else:
             length = draw.randint(0, size) if verb == "shrink" else size
-            self.change(handle, 0, lambda file: os.ftruncate(file, length))
+            for file in mounted, local:
+                os.ftruncate(file, length)
             os.fsync(mounted)
             self.compare(self.other, name)
         self.compare(self.mounted, name)
