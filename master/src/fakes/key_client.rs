@@ -51,11 +51,11 @@ impl Clock for PausedClock {
 }
 
 pub(crate) struct KeyClient {
-    pub(crate) world: TestCluster,
+    pub(crate) world: Box<TestCluster>,
     pub(crate) session: SessionId,
     clock: Arc<PausedClock>,
     sequence: Cell<u64>,
-    jobs: RefCell<Option<(HistoryUpkeep, GarbageCollection)>>,
+    jobs: RefCell<Option<Box<(HistoryUpkeep, GarbageCollection)>>>,
 }
 
 impl KeyClient {
@@ -64,8 +64,8 @@ impl KeyClient {
         let clock = Arc::new(PausedClock { start: Instant::now(), shift_ms: 0.into(), slept_ms: 0.into() });
         let mut settings = settings();
         settings.cluster.history_ms = Some(whole_ms(period));
-        let world = TestCluster::with_clock(6, settings, Arc::clone(&clock) as Arc<dyn Clock>).await;
-        let jobs = RefCell::new(Some((world.leader.history_upkeep(), world.leader.collection())));
+        let world = Box::new(TestCluster::with_clock(6, settings, Arc::clone(&clock) as Arc<dyn Clock>).await);
+        let jobs = RefCell::new(Some(Box::new((world.leader.history_upkeep(), world.leader.collection()))));
         let client = Self { session: world.session().await, world, clock, sequence: Cell::new(0), jobs };
         client.pass(Duration::from_millis(1)).await;
         client
@@ -73,8 +73,12 @@ impl KeyClient {
 
     /// Elects a new master, whose jobs have not run yet.
     pub(crate) async fn elect_again(self) -> Self {
-        let world = self.world.elect_again().await;
-        Self { jobs: RefCell::new(Some((world.leader.history_upkeep(), world.leader.collection()))), world, ..self }
+        let world = Box::new(self.world.elect_again().await);
+        Self {
+            jobs: RefCell::new(Some(Box::new((world.leader.history_upkeep(), world.leader.collection())))),
+            world,
+            ..self
+        }
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
@@ -131,12 +135,13 @@ impl KeyClient {
         tokio::time::advance(time).await;
         self.world.leader.context.clock.round(Vec::new()).await.unwrap();
         self.world.poll_nodes().await;
-        let (mut upkeep, mut collection) = self.jobs.take().unwrap();
-        Box::pin(upkeep.round()).await.unwrap();
+        let mut jobs = self.jobs.take().unwrap();
+        let (upkeep, collection) = &mut *jobs;
+        upkeep.round().await.unwrap();
         self.world.leader.quotas.count().await.unwrap();
         self.world.heartbeat(self.session).unwrap();
         collection.round().await.unwrap();
-        self.jobs.replace(Some((upkeep, collection)));
+        self.jobs.replace(Some(jobs));
     }
 
     /// Lets the grace period pass, so that everything released is collected.
