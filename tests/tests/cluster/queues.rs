@@ -112,7 +112,7 @@ assert len(runs()) == 3 and stored("full") == b"part" == stored("cut")
 }
 
 #[test]
-fn open_file_that_is_moved_into_a_queue_waits_for_its_writer() {
+fn open_file_waits_for_its_writer_after_a_move_into_the_queue_or_a_foreign_append() {
     let script = r#"
 run("queue", "create", "q", "in-*", "--settle", "3s")
 process, handles = worker(), {}
@@ -120,6 +120,9 @@ for name, mount in ("own", here), ("other", there):
     handles[name] = os.open(f"{here}/{name}", os.O_WRONLY | os.O_CREAT)
     os.write(handles[name], b"head "), os.close(os.dup(handles[name]))
     os.rename(f"{mount}/{name}", f"{mount}/in-{name}")
+handles["shared"] = os.open(f"{here}/in-shared", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+os.write(handles["shared"], b"head"), os.close(os.dup(handles["shared"]))
+write(f"{there}/in-shared", b" ", "ab")
 put("in-later", b"1")
 until(runs)
 for handle in handles.values():

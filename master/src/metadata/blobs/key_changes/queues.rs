@@ -75,6 +75,12 @@ impl KeyChanges {
         }
     }
 
+    /// Returns the session other than the sender that holds `old`, if `change` is of the same file.
+    fn other_writer(&self, old: &FileRecord, change: &FileChange) -> Option<SessionId> {
+        let is_same = old.file.entry.as_ref().zip(change.entry).is_some_and(|(old, new)| old.file == new.entry.file);
+        old.writer().filter(|writer| is_same && self.client != Some(*writer))
+    }
+
     /// Makes the commit of `blob` under `key` wait in its queues until `writer` closes the file. Returns false if no queue
     /// selects it.
     pub(in crate::metadata::blobs) fn hold_in_queues(
@@ -132,7 +138,9 @@ impl KeyChanges {
             let writer = change.entry.filter(|_| version_id == 0).and_then(|it| open_blobs.get(&it.entry.blob));
             for (queue, rule) in queues {
                 self.needs_large_limit = true;
+                let mut writer = writer.copied();
                 if let Some(old) = State(session).queued_file(queue.id(), key.as_str(), version_id)? {
+                    writer = writer.or(self.other_writer(&old, &change));
                     edit.remove(session, queue.id(), &old);
                     // A log would otherwise add a removal with each append, faster than they can be sent.
                     if change.is_superseded && is_unsent(&State(session), queue.id(), &old)? {
@@ -157,7 +165,7 @@ impl KeyChanges {
                     rule,
                     ..Default::default()
                 };
-                let due_ms = writer.map_or(self.arrival.run_ms + queue.definition.settle_ms, |it| held_by(*it));
+                let due_ms = writer.map_or(self.arrival.run_ms + queue.definition.settle_ms, held_by);
                 let follows = removals.remove(&(queue.id(), key.clone())).unwrap_or_default();
                 if change.is_superseded {
                     removals.insert((queue.id(), key.clone()), version_id);
