@@ -293,8 +293,9 @@ impl Connection {
             self.sessions.limits.mark_masters_full();
         }
         let response = self.invalidate_on_error(&[&commit.key], response)?;
-        if let Some(entry) = response.entry.as_ref().filter(|_| options.was_accepted) {
-            self.sessions.set_held(entry.file, response.is_held);
+        if options.was_accepted {
+            let file = checked_entry(commit.key.as_str(), response.entry.clone())?.1.entry.file;
+            self.sessions.set_held(file, response.is_held);
         }
         let version = VersionId::from_wire(response.version_id);
         if options.imports.is_some() {

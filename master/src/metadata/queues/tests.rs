@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_proto::ids::SessionId;
-use cairn_proto::records::Precondition;
+use cairn_proto::records::{KeyEntry, Precondition};
 use cairn_proto::security::Peer;
 use cairn_proto::wire::{self, QueueEvent};
 use rand::rngs::SmallRng;
@@ -112,7 +112,8 @@ async fn open_file_waits_through_a_rename_until_its_writer_or_its_session_ends()
     for key in ["closed", "refused", "stranded"] {
         let request = client.written(key).await.unwrap();
         let request = wire::CommitBlobRequest { stays_open: true, ..request };
-        files.push(client.world.leader.blobs.commit(request).await.unwrap().entry.unwrap().file);
+        let entry = client.world.leader.blobs.commit(request).await.unwrap().entry.unwrap();
+        files.push(KeyEntry::try_from(entry).unwrap().file);
     }
     client.change([KeyClient::rename("closed", "renamed")]).await;
     assert_eq!(keys(&client.claim_after(2 * SECOND).await), NONE);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use cairn_proto::ids::{BlobId, SessionId};
-use cairn_proto::records::{BlobState, DELIMITER, Key, NotificationRule, StampedEntry, UploadKey, bucket_of};
+use cairn_proto::records::{BlobState, DELIMITER, Key, KeyEntry, NotificationRule, StampedEntry, UploadKey, bucket_of};
 use cairn_proto::wire::{self, QueueEvent};
 
 use super::{KeyChanges, KeyUpdate};
@@ -77,7 +77,8 @@ impl KeyChanges {
 
     /// Returns the session other than the sender that holds `old`, if `change` is of the same file.
     fn other_writer(&self, old: &FileRecord, change: &FileChange) -> Option<SessionId> {
-        let is_same = old.file.entry.as_ref().zip(change.entry).is_some_and(|(old, new)| old.file == new.entry.file);
+        let held = old.file.entry.clone().and_then(|entry| KeyEntry::try_from(entry).ok());
+        let is_same = held.zip(change.entry).is_some_and(|(held, new)| held.file == new.entry.file);
         old.writer().filter(|writer| is_same && self.client != Some(*writer))
     }
 
