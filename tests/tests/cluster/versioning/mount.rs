@@ -86,7 +86,7 @@ fn s105_write_fails_if_the_kept_version_exceeds_the_quota() {
     shell(&fixture, "printf 123456 >f; printf 78 >>f").expect_success();
     assert_eq!(contents(&mut fixture, "f"), ["12345678"], "an append replaces an unlocked version");
     // The shell ignores an error from `close`, so it fails only if the write does.
-    for script in ["printf abc >f", "truncate -s 3 f", "mv f g"] {
+    for script in ["printf abc >f", "truncate -s 3 f", "printf abc 1<>f", "mv f g"] {
         assert_fails(&fixture, script, EDQUOT);
     }
     let id = fixture.versions("vault/f").remove(0).id;
@@ -95,6 +95,9 @@ fn s105_write_fails_if_the_kept_version_exceeds_the_quota() {
     shell(&fixture, "printf ab >f; rm f").expect_success();
     assert_eq!(contents(&mut fixture, "f"), ["12345678", "ab", MARKER]);
     assert_fails(&fixture, "printf c >g", EDQUOT);
+    assert_eq!(contents(&mut fixture, "g"), [""], "the new file stays, as on a local disk");
+    let empty = fixture.versions("vault/g").remove(0);
+    fixture.s3.delete_version(&empty.path, &empty.id, false).unwrap();
 
     fixture.s3.set_legal_hold("vault/f", &id, false).unwrap();
     for (version, shown) in fixture.versions("vault/f").iter().zip(["ab", "12345678", ""]) {

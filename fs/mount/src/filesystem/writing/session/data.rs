@@ -60,7 +60,7 @@ impl SessionState {
         let size = if only_appends {
             PlannedSize::Appended(end)
         } else {
-            PlannedSize::Stored(self.contents.stored_bytes_after_write(offset, end))
+            PlannedSize::Stored { bytes: self.contents.stored_bytes_after_write(offset, end), changed_from: offset }
         };
         self.admit(size, (source != WriteSource::Mapping).then_some(offset..end)).await?;
         if source == (WriteSource::Call { drops_privileges: true }) {
@@ -101,7 +101,7 @@ impl SessionState {
         let Some(prefix) = self.contents.plan_share(blob, &range) else { return Ok(None) };
         let length = prefix.end_bytes() - range.start;
         self.check_may_replace().await?;
-        self.admit(PlannedSize::Stored(prefix.stored_bytes()), None).await?;
+        self.admit(PlannedSize::Stored { bytes: prefix.stored_bytes(), changed_from: range.start }, None).await?;
         if drops_privileges {
             self.drop_privileges();
         }
@@ -120,7 +120,8 @@ impl SessionState {
         self.record_write();
         if size_bytes != self.contents.size_bytes() {
             self.check_may_replace().await?;
-            let size = PlannedSize::Stored(self.contents.bytes_to_store(size_bytes).min(size_bytes));
+            let bytes = self.contents.bytes_to_store(size_bytes).min(size_bytes);
+            let size = PlannedSize::Stored { bytes, changed_from: size_bytes };
             let zeros = (size_bytes > self.contents.size_bytes()).then(|| self.contents.zeros_to_store(size_bytes));
             OnOutage::Wait.apply_to(Box::pin(self.admit(size, zeros.filter(|zeros| !zeros.is_empty())))).await?;
         }
@@ -150,8 +151,8 @@ impl SessionState {
         self.check_may_replace().await?;
         // Planning reads rows back. Do that first, so that a timeout leaves the file unchanged.
         let Some(punch) = self.contents.plan_punch(&self.target, range.clone()).await? else { return Ok(()) };
-        let stored_bytes = self.contents.bytes_to_store(self.contents.size_bytes());
-        self.admit(PlannedSize::Stored(stored_bytes.saturating_sub(range.end - range.start)), None).await?;
+        let bytes = self.contents.bytes_to_store(self.contents.size_bytes()).saturating_sub(range.end - range.start);
+        self.admit(PlannedSize::Stored { bytes, changed_from: range.start }, None).await?;
         check_caller()?;
         self.note_change(range.start);
         self.begin_change();

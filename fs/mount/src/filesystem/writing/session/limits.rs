@@ -32,8 +32,13 @@ pub(super) struct LimitFigures {
 pub(super) enum PlannedSize {
     /// The length of a file whose uncommitted bytes will be appended to whichever version the key has at the commit.
     Appended(u64),
-    /// The bytes outside holes of a file that will replace the key's version.
-    Stored(u64),
+    /// The size of a file that will replace the key's version.
+    Stored {
+        /// The bytes outside holes.
+        bytes: u64,
+        /// The offset of the first byte that the change affects.
+        changed_from: u64,
+    },
 }
 
 impl SessionState {
@@ -76,7 +81,8 @@ impl SessionState {
         let size = if self.target.only_appends {
             PlannedSize::Appended(self.contents.size_bytes())
         } else {
-            PlannedSize::Stored(self.contents.bytes_to_store(self.contents.size_bytes()))
+            let changed_from = self.contents.size_bytes();
+            PlannedSize::Stored { bytes: self.contents.bytes_to_store(changed_from), changed_from }
         };
         self.claim_size(size).await
     }
@@ -120,7 +126,12 @@ impl SessionState {
     }
 
     fn claim_growth(&mut self, figures: LimitFigures, size: PlannedSize) -> Result<(), ClientError> {
-        let appends = matches!(size, PlannedSize::Appended(_)) || self.has_only_appended();
+        let appends = match size {
+            PlannedSize::Appended(_) => true,
+            PlannedSize::Stored { changed_from, .. } => {
+                self.has_only_appended() && changed_from >= self.unchanged_bytes
+            }
+        };
         let is_unlinked = self.is_unlinked();
         let LimitFigures { limits, committed_before, .. } = self.figures.insert(figures);
         if !limits.shortage.is_empty() && !is_unlinked {
@@ -129,8 +140,10 @@ impl SessionState {
         let (new_bytes, old_bytes) = match size {
             PlannedSize::Appended(bytes) => (bytes, self.unchanged_bytes),
             // The file is never committed, but must not fill the cluster.
-            PlannedSize::Stored(bytes) if is_unlinked => (bytes, self.stored.map_or(0, |stored| stored.size_bytes)),
-            PlannedSize::Stored(bytes) => (bytes, limits.key_bytes),
+            PlannedSize::Stored { bytes, .. } if is_unlinked => {
+                (bytes, self.stored.map_or(0, |stored| stored.size_bytes))
+            }
+            PlannedSize::Stored { bytes, .. } => (bytes, limits.key_bytes),
         };
         let creates_key = self.stored.is_none() && !limits.key_exists && !is_unlinked;
         let kept = if appends { limits.kept_by_append } else { limits.kept_by_overwrite };
