@@ -15,6 +15,7 @@ use crate::parents::{ParentRestorer, Span, span_at};
 use crate::point::{VERSION_PREFIX, check_version, uncommitted_version};
 use crate::settings::SettingCounts;
 use crate::states::Comparison;
+use crate::undelete::is_newer;
 
 /// The output of `revert --json`.
 #[derive(Debug, Serialize)]
@@ -117,7 +118,12 @@ async fn restore_unfinished(
     let (key, number) = (&saved.key, saved.since_index);
     let current = client.versions(key).await?.into_iter().find(|version| version.end == VersionEnd::Current);
     let is_confirmed = replaceable.confirms(key, current.as_ref().map(|version| &version.entry))?;
-    if !is_confirmed && current.as_ref().is_some_and(|current| current.since_index > number) {
+    // The version has followed each change of the mode or owner, so those need no question.
+    let has_changed = |current: &KeyVersion| {
+        let has_arrived = current.since_index > number && current.entry.entry.file != saved.entry.entry.file;
+        has_arrived || is_newer(&current.entry, &saved.entry)
+    };
+    if !is_confirmed && current.as_ref().is_some_and(has_changed) {
         let why = "the file has changed since this version was saved, and cairn get --at reads the version without a \
                    change; this would replace the newer contents";
         return Err(Failure::Unconfirmed(why.to_owned()));

@@ -61,7 +61,7 @@ impl Deleted {
 }
 
 /// Returns whether `file` may have later work than `saved`. A version from a backup has a new serial, but its old time.
-fn is_newer(file: &StampedEntry, saved: &StampedEntry) -> bool {
+pub(crate) fn is_newer(file: &StampedEntry, saved: &StampedEntry) -> bool {
     let mtime = |it: &StampedEntry| (it.entry.attributes.mtime_seconds, it.entry.attributes.mtime_nanoseconds);
     file.entry.serial > saved.entry.serial || mtime(file) > mtime(saved)
 }

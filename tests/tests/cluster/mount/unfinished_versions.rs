@@ -44,9 +44,9 @@ fn s113_saved_files_survive_a_killed_mount_and_the_status_leads_to_them() {
 run("settings", "set", "--history", "off")
 mount, process = start()
 data = os.urandom(3_000_000)
-put("out", b"earlier"), os.mkdir(f"{mount}/private", 0o700)
+put("out", b"earlier"), os.mkdir(f"{mount}/private", 0o700), os.mkdir(f"{mount}/widened", 0o700)
 out = opened(f"{mount}/out", data[:1_000_001])
-for name in ("new file", "private/unwanted", "private/wanted"):
+for name in ("new file", "private/unwanted", "widened/secret", "private/wanted"):
     opened(f"{mount}/{name}", b"new")
 until(lambda: unfinished("out") == [data[:1_000_001]])
 os.write(out, data[1_000_001:])
@@ -58,7 +58,7 @@ assert stored("out") == b"earlier" and stored("new file") is None
 assert status()["unfinished_versions"]["count"] == 0, "the writer is still running"
 
 process.kill()
-until(lambda: status()["unfinished_versions"]["count"] == 4)
+until(lambda: status()["unfinished_versions"]["count"] == 5)
 left = {it["key"]: it for it in status()["unfinished_versions"]["first"]}
 assert all(it[step] in run("status") for it in left.values() for step in ("restore", "discard"))
 run("fsck", "--deep")
@@ -68,14 +68,18 @@ run("versions", "private/unwanted", "--discard", left["private/unwanted"]["at"],
 follow(left["new file"]["restore"])
 
 os.chmod("out", 0o600), shell("sync .")
-assert "--yes" in run("revert", "out", "--at", left["out"]["at"], code=2)
+assert "history is off" in run("revert", "out", "--at", left["out"]["at"], code=2)
 follow(left["out"]["restore"] + " --yes")
 assert (stored("out"), stored("new file")) == (data, b"new") and os.stat("out").st_mode & 0o777 == 0o600
 
 run("settings", "set", "--history", "1d"), run("rm", "s3://private/")
 follow(left["private/wanted"]["restore"])
-until(lambda: os.path.exists("private%2Fwanted"))
-assert os.stat("private%2Fwanted").st_mode & 0o777 == 0o600
+assert stored("private/wanted") == b"new"
+assert [line[:10] for line in run("ls", "-l", "s3://private/*").splitlines()] == ["-rwx------", "-rw-r--r--"]
+with mounted("-o", "directories") as tree:
+    os.chmod(f"{tree}/widened", 0o755)
+follow(left["widened/secret"]["restore"])
+assert run("ls", "-l", "s3://widened/secret").startswith("-rw-------")
 assert status()["unfinished_versions"]["count"] == 0
 run("fsck", "--deep")
 "#);
@@ -177,13 +181,12 @@ put("secret", b"old")
 handle = opened(f"{mount}/secret", b"new")
 until(lambda: unfinished("secret"))
 os.fchmod(handle, 0o700)
-versions = lambda: run("versions", "s3://secret", "--json")
-saved = versions()
-until(lambda: run("ls", "-l", "s3://secret").startswith("-rw-------") and versions() != saved)
+until(lambda: run("ls", "-l", "s3://secret").startswith("-rw-------"))
 process.kill()
 until(lambda: status()["unfinished_versions"]["count"] == 1)
-follow(status()["unfinished_versions"]["first"][0]["restore"] + " --yes")
-assert stored("secret") == b"new" and run("ls", "-l", "s3://secret")[4:10] == "------"
+os.chmod("secret", 0o400), shell("sync .")
+follow(status()["unfinished_versions"]["first"][0]["restore"])
+assert stored("secret") == b"new" and run("ls", "-l", "s3://secret").startswith("-r--------")
 "#);
 }
 
