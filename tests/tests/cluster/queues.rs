@@ -134,7 +134,7 @@ assert runs() == sorted([created("in-later", b"1"), *(created(f"in-{name}", b"he
 }
 
 #[test]
-fn copy_costs_no_further_request_or_command() {
+fn copy_costs_only_the_report_of_its_end() {
     let script = r#"
 def applied_index() -> int:
     with contextlib.closing(http.client.HTTPConnection(masters[0])) as connection:
@@ -158,8 +158,10 @@ def cost(prefix: str, limit: collections.Counter | None = None) -> tuple[collect
 write("source", os.urandom(100_000))
 without, _ = cost("plain")
 run("queue", "create", "q", "queued*")
-queued, copies = cost("queued", without)
-assert without["commands"] and not queued - without, (without, queued)
+# The report follows the release of the handle, so `cp` does not wait for it.
+limit = without + collections.Counter(EndWrite=1, commands=1)
+queued, copies = cost("queued", limit)
+assert without["commands"] and not queued - limit, (without, queued)
 assert shown()["waiting"] == copies
 "#;
     run(ClusterOptions::small(), script);

@@ -118,25 +118,14 @@ assert not has_history("empty")
 }
 
 #[test]
-fn s26_undo_names_the_data_that_a_quota_or_a_lock_kept_out() {
+fn s26_undo_brings_back_data_beyond_a_quota_and_names_what_a_lock_kept_out() {
     run(r#"
 change("mkdir full locked; echo start | tee full/log locked/table")
 job = Job({"full/new": "wb", "full/log": "ab"})
-run("quota", "set", "full/", "--bytes", "10B")
-shell("rm -r full")
-text = undo("full", code=5)
-assert all(f"full/{name} (conflict: it was open" in text for name in ["new", "log"]), text
-assert (stored("full/new"), stored("full/log")) == (b"", b"start\n")
-assert "refused" not in run("versions", "full/log")
-job.each("assert os.fstat(file.fileno()).st_size >= 10000; file.close()"), job.end()
-
-# Not even an empty version fits, so only the status has this loss.
-change("mkdir keys; touch keys/old")
-job = Job({"keys/new": "wb"})
-run("quota", "set", "keys/", "--keys", "2")
-shell("rm keys/new keys/old"), job.each("file.close()"), job.end()
-until(lambda: "keys/new" in run("status"))
-assert "keys/new (conflict: it was open" in undo("keys", code=5) and stored("keys/old") == b""
+run("quota", "set", "full/", "--bytes", "10B", "--keys", "2")
+shell("rm -r full"), job.each("file.close()"), job.end()
+run("quota", "set", "full/", "--bytes", "1MiB"), undo("full")
+assert (stored("full/new"), stored("full/log")) == (LINES, b"start\n" + LINES)
 
 job = Job({"locked/table": "r+b"}, b"")
 job.each("fcntl.flock(file, fcntl.LOCK_EX); file.write(b'half')")

@@ -39,7 +39,7 @@ class Program(Protocol):
 class Sqlite:
     def __init__(self, directory: Path, mode: str) -> None:
         self.database = sqlite3.connect(directory / "db", isolation_level=None)
-        self.database.executescript(f"pragma journal_mode={mode}; create table samples(line)")
+        self.database.executescript(f"pragma journal_mode={mode}; create table if not exists samples(line)")
 
     def add_batch(self) -> bool:
         rows = f"with recursive n(i) as (select 1 union all select i + 1 from n where i < {BATCH_ROWS})"
@@ -174,10 +174,22 @@ def fill(directory: Path) -> None:
     (directory / "spare").unlink()
 
 
+def start(name: str, directory: Path) -> Program:
+    """Starts a program once the nodes have freed the space of the previous one."""
+    deadline = time.monotonic() + DEADLINE_S
+    while True:
+        try:
+            return PROGRAMS[name](directory)
+        except (OSError, sqlite3.OperationalError) as error:
+            if time.monotonic() > deadline or (isinstance(error, OSError) and error.errno not in SPACE_ERRORS):
+                raise
+        time.sleep(0.1)
+
+
 def check(name: str, mount: Path, other: Path) -> None:
     directory = mount / "limited" / name
     directory.mkdir()
-    program = PROGRAMS[name](directory)
+    program = start(name, directory)
     fill(directory.parent)
     until(program.add_batch)
     batches = 1
