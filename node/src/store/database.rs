@@ -6,6 +6,7 @@ pub(super) mod damage;
 mod derived;
 pub(super) mod generations;
 pub(super) mod ingestion;
+mod new_family;
 mod opening;
 mod placeholders;
 pub(super) mod settings;
@@ -146,8 +147,7 @@ impl Database {
 
     /// Durably marks the database as one that may contain packs.
     pub(crate) fn enable_packs(&self) -> Result<(), StoreError> {
-        let created = self.rocks.create_cf(PACKS_MARKER, &self.settings.bulk());
-        created.map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
+        new_family::create(&self.rocks, PACKS_MARKER, &self.settings.bulk())?;
         self.has_packs.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -586,6 +586,29 @@ mod tests {
         let database = Database::open(&dir.path().join("db"), shares, Compression::None).unwrap();
         assert_eq!(database.bulk_numbers(), 0..1);
         assert!(database.bulk(0).is_some());
+    }
+
+    #[test]
+    fn families_are_created_after_their_options_could_not_be_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Database::open(dir.path(), MemoryShares::of(64 << 20), Compression::None).unwrap();
+        let database = open();
+        let obstacles: Vec<_> = (0..200).map(|number| dir.path().join(format!("OPTIONS-{number:06}.dbtmp"))).collect();
+        for obstacle in &obstacles {
+            std::fs::create_dir(obstacle).unwrap();
+        }
+        assert!(database.bulk_family_for_new_chunk(SegmentId::generate()).is_err());
+        assert!(database.enable_packs().is_err());
+        for obstacle in &obstacles {
+            std::fs::remove_dir(obstacle).unwrap();
+        }
+
+        let family = database.bulk_family_for_new_chunk(SegmentId::generate()).unwrap();
+        assert!(database.bulk(family).is_some());
+        database.enable_packs().unwrap();
+        drop(database);
+        let database = open();
+        assert_eq!((database.bulk_numbers(), database.has_packs()), (0..family + 1, true));
     }
 
     #[test]

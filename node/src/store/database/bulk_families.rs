@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use rocksdb::Options;
 use rocksdb::properties::{LIVE_SST_FILES_SIZE, PropName, num_files_at_level};
 
+use super::new_family;
 use super::settings::{self, Rocks};
 use crate::store::error::StoreError;
 use crate::store::format::key::{CellKey, first_cell};
@@ -77,7 +78,7 @@ impl BulkFamilies {
         &self,
         rocks: &Rocks,
         segment: SegmentId,
-        options: impl FnOnce() -> Options,
+        options: impl Fn() -> Options,
     ) -> Result<u32, StoreError> {
         let tables: Vec<u64> = self.sizes.lock().iter().map(|size| size.tables).collect();
         let next = count(&tables);
@@ -89,12 +90,13 @@ impl BulkFamilies {
         }
         let mut sizes = self.sizes.lock();
         // Another writer may have created the family meanwhile.
-        if count(&sizes) == next {
-            let created = rocks.create_cf(name(next), &options());
-            created.map_err(|error| StoreError::WriteFailed { why: error.to_string() })?;
+        let mut number = count(&sizes).saturating_sub(1).max(next);
+        while rocks.cf_handle(&name(number)).is_none() {
+            number = count(&sizes);
+            new_family::create(rocks, &name(number), &options())?;
             sizes.push(FamilySize::default());
         }
-        Ok(next)
+        Ok(number)
     }
 }
 

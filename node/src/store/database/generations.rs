@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rocksdb::{LiveFile, Options};
 
 use super::damage::table_number;
+use super::new_family;
 use super::settings::Rocks;
 use crate::store::error::StoreError;
 use crate::store::format::key::segment_of;
@@ -109,9 +110,11 @@ impl Generations {
             None => self.remove_list(retired)?,
         }
         if state.current == retired {
-            let successor = state.numbers.last().unwrap_or(&retired) + 1;
+            let mut successor = state.numbers.last().unwrap_or(&retired) + 1;
             set_compacted(rocks, retired, false)?;
-            rocks.create_cf(name(successor), options).map_err(write_failed)?;
+            while !new_family::create(rocks, &name(successor), options)? {
+                successor += 1;
+            }
             state.numbers.insert(successor);
             (state.current, state.switches) = (successor, state.switches + 1);
         }
