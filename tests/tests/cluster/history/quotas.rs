@@ -110,6 +110,36 @@ with ThreadPoolExecutor(8) as pool:
 }
 
 #[test]
+fn s21_sync_stores_mapped_pages_beyond_a_quota_and_a_replacement_once_there_is_space() {
+    let Some(mounts) = TwoMounts::start() else { return };
+    mounts.run(
+        r#"
+import mmap
+data = os.urandom(300_000)
+run("quota", "set", "q-*", "--bytes", "400000B")
+handle = os.open("q-mapped", os.O_RDWR | os.O_CREAT)
+os.ftruncate(handle, len(data)), os.fsync(handle)
+run("quota", "set", "q-*", "--bytes", "1B")
+until(lambda: subprocess.run(["sh", "-c", "echo x >q-probe"], capture_output=True).returncode)
+with mmap.mmap(handle, len(data)) as pages:
+    pages[:] = data
+    pages.flush()
+os.close(handle)
+assert stored("q-mapped") == data
+
+run("quota", "set", "q-*", "--bytes", "700000B"), put("q-file", b"old")
+handle = os.open("q-file", os.O_WRONLY | os.O_TRUNC)
+os.write(handle, data)
+fails_with(errno.EDQUOT, lambda: [os.write(handle, data) for _ in range(2)])
+fails_with(errno.EDQUOT, os.fsync, handle)
+assert stored("q-file") == b"old"
+run("rm", "q-mapped"), os.fsync(handle), os.close(handle)
+assert stored("q-file") == data and json.loads(run("status", "--json"))["lost_writes"] == []
+"#,
+    );
+}
+
+#[test]
 fn s21_refusal_keeps_earlier_writes_but_replaces_no_file_with_a_part() {
     let Some(mounts) = TwoMounts::start() else { return };
     mounts.run(

@@ -251,7 +251,7 @@ impl WriteSession {
             figures: None,
             pending: PendingChanges::default(),
             saves: Saves::at_open(committed.is_none()),
-            completeness: Completeness { awaits_close: committed.is_none(), interruption: None },
+            completeness: Completeness { awaits_close: committed.is_none(), ..Completeness::default() },
             stored,
             stored_changed,
             changed: if committed.is_some() { stored_changed } else { next_change_time(stored_changed) },

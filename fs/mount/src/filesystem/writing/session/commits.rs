@@ -61,6 +61,7 @@ impl SessionState {
     pub(crate) async fn sync(&mut self) -> Result<(), FsError> {
         self.commits_if_empty = true;
         self.mark_finished();
+        Box::pin(self.readmit_replacement()).await?;
         self.commit(0).await?;
         self.release_from_queues(false).await;
         Ok(())

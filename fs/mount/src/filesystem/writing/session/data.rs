@@ -62,7 +62,10 @@ impl SessionState {
         } else {
             PlannedSize::Stored { bytes: self.contents.stored_bytes_after_write(offset, end), changed_from: offset }
         };
-        self.admit(size, (source != WriteSource::Mapping).then_some(offset..end)).await?;
+        match source {
+            WriteSource::Call { .. } => self.admit(size, Some(offset..end)).await?,
+            WriteSource::Mapping => self.admit_mapped(size).await?,
+        }
         if source == (WriteSource::Call { drops_privileges: true }) {
             self.drop_privileges();
         }
@@ -198,7 +201,7 @@ impl SessionState {
     /// receives the handle.
     pub(crate) fn truncate_at_open(&mut self) {
         self.record_write();
-        self.completeness = Completeness { awaits_close: true, interruption: None };
+        self.completeness = Completeness { awaits_close: true, ..Completeness::default() };
         self.target.only_appends = false;
         if self.contents.size_bytes() > 0 || self.committed.is_some() {
             // An open with `O_TRUNC` replaces whichever version the key has at commit time.

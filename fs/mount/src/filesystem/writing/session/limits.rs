@@ -52,13 +52,25 @@ impl SessionState {
     pub(super) async fn admit(&mut self, size: PlannedSize, written: Option<Range<u64>>) -> Result<(), FsError> {
         self.resume().await?;
         let mut admitted = self.claim_size(size).await;
-        if let Some(written) = written.filter(|_| admitted.is_ok()) {
+        if let Some(written) = written.clone().filter(|_| admitted.is_ok()) {
             // A conflict is reported early only if that discards nothing.
             let defers_conflict = self.is_dirty || matches!(size, PlannedSize::Appended(_));
             admitted = self.admit_rows(written, defers_conflict).await;
         }
         let admitted = self.note_refusal(admitted);
+        if admitted.is_err() {
+            self.completeness.refused_change = Some((size, written));
+        }
         self.finish_change(admitted).await
+    }
+
+    /// Admits pages that a program has changed in a mapping. They are accepted already, so they may overdraw a quota.
+    pub(super) async fn admit_mapped(&mut self, size: PlannedSize) -> Result<(), FsError> {
+        self.resume().await?;
+        if let Err(refusal) = self.claim_size(size).await {
+            tracing::debug!(key = %self.target.key, %refusal, "a change in a mapping exceeds a limit");
+        }
+        Ok(())
     }
 
     /// Obtains a segment, and space on its nodes, for a write of `written`.

@@ -78,7 +78,7 @@ impl SessionState {
         let commit = self.seal_contents(0, true).await?;
         let version = self.store.keep_refused(commit, self.contents.source(), self.target.anchor).await?;
         self.saves.is_superseded = true;
-        Ok(format!("cairn get --at version:{version} reads its contents"))
+        Ok(format!("cairn get KEY FILE --at version:{version} reads its contents"))
     }
 
     /// Stores the changes as a refused version if `error` denies access to the file, or if the last attempt to commit
@@ -161,7 +161,7 @@ impl SessionState {
         let (key, conflict) = (&self.target.key, format!("another client changed the file{when}"));
         let (key, cause) = match &pending.kept_as {
             Some(KeptContents::Version(key, version)) => {
-                (key, format!("{conflict}; cairn get --at version:{version} reads the refused contents"))
+                (key, format!("{conflict}; cairn get KEY FILE --at version:{version} reads the refused contents"))
             }
             Some(KeptContents::File(name)) => {
                 (key, format!("{conflict}; the refused contents are beside it in {name:?}"))

@@ -1,9 +1,11 @@
 //! Keeps a file from being processed, or from replacing another, before its writer has finished it.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use cairn_client::{OnOutage, Precondition};
 
+use super::limits::PlannedSize;
 use super::{SessionState, WriteSession};
 use crate::filesystem::posix::FsError;
 
@@ -17,6 +19,8 @@ pub(super) struct Completeness {
     pub(super) awaits_close: bool,
     /// The refusal or the kill that followed the last successful change.
     pub(super) interruption: Option<FsError>,
+    /// The size and the written range of the change whose refusal is the last interruption, if it lacked space.
+    pub(super) refused_change: Option<(PlannedSize, Option<Range<u64>>)>,
 }
 
 impl WriteSession {
@@ -65,7 +69,7 @@ impl SessionState {
     /// Records the `result` of a change, if that is a refusal.
     pub(crate) fn note_refusal<T>(&mut self, result: Result<T, FsError>) -> Result<T, FsError> {
         if let Some(refusal) = result.as_ref().err().filter(|error| error.is_refusal()) {
-            self.completeness.interruption = Some(refusal.clone());
+            (self.completeness.interruption, self.completeness.refused_change) = (Some(refusal.clone()), None);
         }
         result
     }
@@ -77,6 +81,17 @@ impl SessionState {
             && self.life.has_name()
             && self.stored.is_some_and(|stored| stored.size_bytes > 0);
         self.completeness.interruption.clone().filter(|cause| replaces && cause.is_refusal()).map_or(Ok(()), Err)
+    }
+
+    /// Allows the commit of a refused replacement if its refused change would fit now. The check keeps a program that
+    /// syncs after its failure, such as `dd conv=fsync`, from replacing a file with a part.
+    pub(super) async fn readmit_replacement(&mut self) -> Result<(), FsError> {
+        let is_refused = self.check().is_ok() && self.check_replacement().is_err();
+        if let Some((size, written)) = self.completeness.refused_change.clone().filter(|_| is_refused) {
+            self.admit(size, written).await?;
+            self.completeness.interruption = None;
+        }
+        Ok(())
     }
 
     /// Lets the queues take the last commit if it is complete, or with `is_final` sets it aside if it is not.
