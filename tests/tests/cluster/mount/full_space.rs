@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_tests::bare_cluster::{BareCluster, DaemonMode};
 use cairn_tests::small_disk::SmallDisk;
-use cairn_tests::{CommandOutput, Mount, fuse};
+use cairn_tests::{COMMAND_DEADLINE, CommandOutput, Mount, fuse, wait};
 use serde_json::{Value, json};
 
 const PROGRAMS: [&str; 4] = ["postgres", "sqlite", "sqlite-wal", "locked-file"];
@@ -55,7 +55,8 @@ fn check_programs(limit: Limit) {
     let finished = CommandOutput::run(python.args(PROGRAMS), DEADLINE);
     assert!(finished.succeeded(), "{finished}\nthe mount's log:\n{}", mount.read_log());
     assert_eq!(cluster.run(&["status", "--json"]).json::<Value>()["lost_writes"], json!([]));
-    cluster.run(&["fsck", "--deep"]).expect_success();
+    // A pool of three nodes stores three copies, so a commit may leave out a full node until the repair.
+    wait::until_true("fsck finds no problem", COMMAND_DEADLINE, || cluster.run(&["fsck", "--deep"]).succeeded());
 }
 
 #[test]
