@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cairn_tests::status::ListedNode;
 use cairn_tests::workload::SourceFile;
@@ -119,6 +119,7 @@ fn wiped_node_can_be_removed_by_its_old_id() {
 #[test]
 fn repair_waits_until_maintenance_ends() {
     let (cluster, files) = cluster_with_files(6);
+    let earliest_end = Instant::now() + Duration::from_secs(20);
     cluster.run(&["node", "maintenance", "node-5", "--for", "20s"]).expect_success();
     assert_eq!(node(&cluster, "node-5").intended, "maintenance");
     let made = |cluster: &DevCluster| {
@@ -129,9 +130,9 @@ fn repair_waits_until_maintenance_ends() {
     cluster.wait_nodes(DEADLINE, "dead", &["node-5"]);
     wait::until_true("the maintenance is over", DEADLINE, || {
         let made = made(&cluster);
-        let is_over = node(&cluster, "node-5").intended == "active";
-        assert!(is_over || made == 0, "chunks were rebuilt during the node's maintenance");
-        is_over
+        // Repair may begin at the end of the period, a moment before the master records it.
+        assert!(made == 0 || Instant::now() >= earliest_end, "chunks were rebuilt during the node's maintenance");
+        node(&cluster, "node-5").intended == "active"
     });
     wait::until_true("the node's chunks are rebuilt", DEADLINE, || node(&cluster, "node-5").chunks == 0);
     for file in &files {
